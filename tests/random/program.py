@@ -17,7 +17,8 @@ from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState
 from tuchanka.machines.providers import registry
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.psql import psql
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 
 class Place(Servers):

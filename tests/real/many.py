@@ -12,8 +12,9 @@ from tests.long.lane import make_lab_folder
 from tests.real.lab import RealLab, wait_for
 from tuchanka.cluster.deployment.folder import DEFAULT_ROOT
 from tuchanka.services.heartbeat import DATABASE, USER
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.load import load
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.types import Topology
 
 UP_S = 600.0
 # Writes one row through an address, and says which instance took it on which node.

@@ -30,8 +30,9 @@ from tuchanka.machines.providers.registry import make
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.psql import AS_POSTGRES
 from tuchanka.stacks.common.instance import initdb, replicator_sql
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.load import parse
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.types import Cluster, Topology
 
 NODE = "one"
 HEAD = """

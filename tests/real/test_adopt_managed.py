@@ -20,8 +20,8 @@ from tests.manage.adopt.ours import with_our_timeouts
 from tests.patience import until
 from tests.real.bed.driver import BAR, BED, SERVERS, UNBAR, Bed, roles
 from tests.real.test_single_server import Written, holds, kill_when, writing
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.load import load
-from tuchanka.topology.types import Instance
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 

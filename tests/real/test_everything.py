@@ -27,7 +27,7 @@ from tuchanka.manage.moves.statements import USER_TABLES
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.postgres import pg_upgrade
 from tuchanka.stacks.common.instance import initdb
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 

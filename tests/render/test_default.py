@@ -20,8 +20,9 @@ from tuchanka.postgres.effective import GUARDED, effective
 from tuchanka.stacks.pacemaker.render.pcs import scripts
 from tuchanka.stacks.pacemaker.timing.derive import derive
 from tuchanka.topology.failover import Synchronous
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.load import load
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster
 
 TOPOLOGY = load(None)
 TIMING = derive(TOPOLOGY)

@@ -29,8 +29,9 @@ from tuchanka.services.base import Service, Sql
 from tuchanka.services.heartbeat import Heartbeat
 from tuchanka.stacks.pacemaker.operate.setup import WORK
 from tuchanka.topology.differ import differences
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.load import default_text, parse
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.types import Cluster, Topology
 from tuchanka.trials.campaign.promises import promises
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.targets import check_target, kind_of, machines_of, make_target, unfit

@@ -6,7 +6,7 @@ import pytest
 
 from tuchanka.base.errors import TopologyError
 from tuchanka.cluster.contract.blueprint import require_usable
-from tuchanka.topology import failover, monitoring, services, types
+from tuchanka.topology import failover, instance, monitoring, services, types
 from tuchanka.topology.failover import ALL, STOCK, Helpers
 from tuchanka.topology.key import key_of
 from tuchanka.topology.load import default_text, load, parse
@@ -245,7 +245,7 @@ def test_stock_is_the_only_key_of_the_helpers():
 def test_every_class_with_keys_is_a_table_and_no_key_is_declared_twice():
     classes = {
         kind
-        for module in (types, services, failover, monitoring)
+        for module in (types, instance, services, failover, monitoring)
         for kind in vars(module).values()
         if isinstance(kind, type)
     }

@@ -12,8 +12,9 @@ from tuchanka.manage.lint.topology import lint
 from tuchanka.postgres.proxy_settings import derive_settings
 from tuchanka.topology.durations import read_duration
 from tuchanka.topology.examples import locate_example
+from tuchanka.topology.instance import Vip
 from tuchanka.topology.load import parse
-from tuchanka.topology.types import Topology, Vip
+from tuchanka.topology.types import Topology
 
 WITHOUT_VIPS = locate_example("servers").read_text().partition("primary_vip")[0]
 PROXY = '[clusters.prod.instances.shop.proxy]\nmachines = ["pg1", "pg2"]\n'

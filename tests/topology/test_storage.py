@@ -12,8 +12,9 @@ from tuchanka.manage.apply.planning.wanted import find_impact
 from tuchanka.manage.upgrade.new_version import refuse_shared_directories
 from tuchanka.node.restore.node_state import read_settings
 from tuchanka.node.restore_cli import SETTINGS
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.load import default_text, parse
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.types import Topology
 
 SERVERS = (ROOT / "tests/servers.toml").read_text()
 PATRONI = SERVERS.replace("witness = true\n", 'witness = true\nstack = "patroni"\n').partition("standby_vips")[0]

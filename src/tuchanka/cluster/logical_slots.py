@@ -15,7 +15,8 @@ from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.node.postgres.psql import as_owner, command, psql
 from tuchanka.postgres.logical_slots import LOST, SYNC_SINCE, TRANSIENT, Slot, SlotState, judge_slots
 from tuchanka.postgres.readiness import SLOTS
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 ASK_S, SYNC_S = 10.0, 60.0
 MAY_BE_LOST: ContextVar[frozenset[tuple[str, str]] | None] = ContextVar("may_be_lost", default=None)

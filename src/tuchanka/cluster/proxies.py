@@ -13,8 +13,8 @@ from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node
 from tuchanka.node.proxy.names import LEASE_S, ProxyNames
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.network import Proxy
-from tuchanka.topology.types import Instance
 
 ANSWER_S = 3.0
 RENEW_S = LEASE_S / 6

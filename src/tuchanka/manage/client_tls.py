@@ -3,8 +3,9 @@
 from tuchanka.postgres.tls import offers_tls, wanted_settings
 from tuchanka.services.base import TLS_CERTIFICATE
 from tuchanka.topology.endpoint import Endpoint
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.top_keys import DOMAIN
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.types import Topology
 
 
 def has_dns_names(topology: Topology) -> bool:

@@ -8,7 +8,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.node.postgres.psql import as_owner, command
 from tuchanka.postgres.crash_recovery import QUESTIONS, CrashRecovery, predict_recoveries
 from tuchanka.postgres.readiness import together
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 ASK_S = 15.0
 

@@ -16,8 +16,9 @@ from tuchanka.measure.events.kinds import Event
 from tuchanka.measure.heartbeat.config import Config, InstanceConfig, Probe, Reader, to_json
 from tuchanka.postgres.proxy_access import find_own_endpoint
 from tuchanka.services.heartbeat import PASSWORD
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import find_client_address
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster
 
 STOP_S = 30.0
 """A recorder ends within a second, unless the host's disk stalls; its trial must not fail for that."""

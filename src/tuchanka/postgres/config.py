@@ -17,7 +17,8 @@ from tuchanka.services import registry
 from tuchanka.services.base import client_networks
 from tuchanka.services.templating import fill
 from tuchanka.topology.endpoint import list_trusted_subnets, replicates_through_vip
-from tuchanka.topology.types import Cluster, Instance, Node, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster, Node, Topology
 from tuchanka.topology.values import SECRET_NAME
 
 CLIENT_DEFAULTS = {

@@ -17,7 +17,7 @@ from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.base.runner import Runner
 from tuchanka.node.postgres.psql import as_owner
 from tuchanka.topology.inheritance import PRELOADED, split_list
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 PROBE = Path(__file__).with_name("dependencies.pl").read_text(encoding="utf-8")
 READ = ("env", format_environment(**ON_STANDBY), f"LIFT_TIMEOUTS={LIFT_TIMEOUTS}", "perl", "-", "read")

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Literal
 
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 Guarantee = Literal["durable", "replicated", "undamaged"]
 """What can be given up.

@@ -4,7 +4,7 @@ The server logs to the journal as well: the resource agent, ``status`` and the t
 """
 
 from tuchanka.postgres.tls import OFF
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 JOURNAL = "syslog"
 FORMATS = ("stderr", "csvlog", "jsonlog")

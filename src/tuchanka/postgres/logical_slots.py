@@ -8,7 +8,7 @@ from typing import Any
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.base.system_paths import PATHS
 from tuchanka.node.slots.rules import STREAM_SLOT, SyncSettings, name_stream_slot
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 SYNC_SINCE = 17
 LOST = "would not survive a failover: "

@@ -10,8 +10,9 @@ from tuchanka.postgres.proxy_rules import PHYSICAL, PLAIN, TLS, Clients, ProxyRu
 from tuchanka.services import registry
 from tuchanka.services.base import expand_networks
 from tuchanka.topology.endpoint import Endpoint, find_endpoint, list_nodes
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import find_client_address, find_client_subnet
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.types import Topology
 
 ACCEPT_KEY = "proxy.accept_networks"
 BREACH_HINT = f"use pooling, give all client_networks the same rules, or list the network in {ACCEPT_KEY}"

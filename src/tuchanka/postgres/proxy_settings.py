@@ -9,8 +9,8 @@ from tuchanka.postgres.config import CLIENT_DEFAULTS
 from tuchanka.postgres.effective import boolean
 from tuchanka.postgres.known import amount
 from tuchanka.postgres.tls import offers_tls
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.network import Proxy
-from tuchanka.topology.types import Instance
 
 POOLED_SHARE, LEAST_BUDGET = 0.8, 4
 _SECONDS = (

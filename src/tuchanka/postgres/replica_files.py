@@ -15,7 +15,8 @@ from tuchanka.services.archive.service import PUSH_S, UNITS, ArchiveService, pro
 from tuchanka.services.node_package import render_program
 from tuchanka.services.replicas import describe_copy, view_as_node
 from tuchanka.services.templating import fill
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Topology
 
 FETCH_S = 60
 OF_READER = frozenset(

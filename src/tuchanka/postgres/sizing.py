@@ -9,7 +9,8 @@ from dataclasses import dataclass, replace
 
 from tuchanka.base.sizes import size
 from tuchanka.postgres.known import amount
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Topology
 
 MB, GB = 1 << 20, 1 << 30
 SLOT_BOUND = "max_slot_wal_keep_size"

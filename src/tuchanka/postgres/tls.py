@@ -1,8 +1,9 @@
 """What a topology says about TLS and the addresses of an instance's servers. Pure."""
 
 from tuchanka.services.base import TLS_CERTIFICATE, TLS_KEY
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import list_addresses
-from tuchanka.topology.types import Instance, Node
+from tuchanka.topology.types import Node
 
 OFF = frozenset({"off", "of", "false", "fals", "fal", "fa", "f", "no", "n", "0"})
 """Source: PostgreSQL, "Parameter Names and Values"."""

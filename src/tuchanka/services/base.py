@@ -11,7 +11,8 @@ from typing import ClassVar, Literal
 from tuchanka.base.files import File
 from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.topology.endpoint import list_trusted_subnets
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster, Topology
 
 TLS_CERTIFICATE = "/etc/tuchanka/tls.pem"
 """A machine's own certificate, and behind it the authority's."""

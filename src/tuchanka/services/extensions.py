@@ -6,8 +6,9 @@ from tuchanka.base.connections import format_statements
 from tuchanka.base.quoting import identifier, literal
 from tuchanka.services.base import Service, Sql, unless_there
 from tuchanka.topology.inheritance import list_preloaded
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.services import Job
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.types import Cluster, Topology
 
 CRON, STATEMENTS, AUDIT = "pg_cron", "pg_stat_statements", "pgaudit"
 TEMPLATE = "template1"

@@ -5,7 +5,8 @@ from collections.abc import Mapping
 from tuchanka.base.instance_paths import HEARTBEAT
 from tuchanka.base.quoting import identifier
 from tuchanka.services.base import Service, Sql
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Topology
 
 DATABASE = USER = HEARTBEAT
 """The names without a prefix; ``InstancePaths.heartbeat`` has the name in a given instance."""

@@ -20,7 +20,8 @@ from tuchanka.services.replicas import ReplicaService
 from tuchanka.services.store.service import StoreService
 from tuchanka.services.tls import TlsService
 from tuchanka.services.zabbix.service import ZabbixAgents, ZabbixService
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster, Topology
 
 SERVICES: tuple[Service, ...] = (
     *(Extensions(), Heartbeat(), TlsService()),

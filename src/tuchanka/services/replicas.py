@@ -14,8 +14,9 @@ from tuchanka.services.archive.service import UNITS
 from tuchanka.services.base import Service, client_networks
 from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.services.node_package import render_program
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.services import Accounts
-from tuchanka.topology.types import Cluster, Instance, Node, Topology
+from tuchanka.topology.types import Cluster, Node, Topology
 
 LAG_S = 60
 """The lag, beyond a replica's delay and the time for archiving, from which the replica is behind."""

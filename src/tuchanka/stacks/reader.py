@@ -7,8 +7,8 @@ from typing import Protocol
 
 from tuchanka.node.events.rules import EventRule
 from tuchanka.stacks.common.survey import Account, Host
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.traits import NAMES
-from tuchanka.topology.types import Instance
 
 
 class Reader(Protocol):

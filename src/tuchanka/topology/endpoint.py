@@ -4,9 +4,10 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
 from typing import Literal
 
+from tuchanka.topology.instance import NO_VIP, Instance, Vip
 from tuchanka.topology.links import find_client_address, has_two_networks, list_client_subnets
 from tuchanka.topology.network import PROXY, Witness
-from tuchanka.topology.types import NO_VIP, AnyMachine, Cluster, Instance, Topology, Vip
+from tuchanka.topology.types import AnyMachine, Cluster, Topology
 
 BESIDE_SERVER_OFFSET, UNPOOLED_OFFSET = 100, 200
 

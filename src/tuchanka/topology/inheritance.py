@@ -9,9 +9,10 @@ from dataclasses import replace
 
 from tuchanka.base.instance_paths import ROLE_PREFIX, InstancePaths
 from tuchanka.node.slots.rules import SLOT_PARAMETERS
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.requirements import PRELOADED_EXTENSIONS
 from tuchanka.topology.single_server import Inheritance
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.types import Topology
 
 PRELOADED = "shared_preload_libraries"
 OF_ARCHIVE = frozenset({"archive_mode", "archive_command", "archive_library", "archive_timeout"})

@@ -4,8 +4,9 @@ from collections.abc import Sequence
 from ipaddress import IPv4Address, IPv4Network
 
 from tuchanka.node.links.settings import NetworkName
+from tuchanka.topology.instance import Vip
 from tuchanka.topology.network import Witness
-from tuchanka.topology.types import AnyMachine, Cluster, Node, Topology, Vip
+from tuchanka.topology.types import AnyMachine, Cluster, Node, Topology
 
 
 def has_two_networks(cluster: Cluster) -> bool:

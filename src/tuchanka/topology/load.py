@@ -24,6 +24,7 @@ from tuchanka.topology.failover import (
     Patroni,
 )
 from tuchanka.topology.found import SERVERS
+from tuchanka.topology.instance import NO_VIP
 from tuchanka.topology.key import key_of
 from tuchanka.topology.machines import UNMEASURED_FACTOR
 from tuchanka.topology.model import Table, TopologyInput
@@ -35,15 +36,7 @@ from tuchanka.topology.services import Accounts, Archive, Directory, Realm
 from tuchanka.topology.shorthands import expand_shorthands
 from tuchanka.topology.storage import find_conflicts
 from tuchanka.topology.traits import traits_of
-from tuchanka.topology.types import (
-    DIRECTORY,
-    KDC,
-    NO_VIP,
-    REPOSITORY,
-    Cluster,
-    Node,
-    Topology,
-)
+from tuchanka.topology.types import DIRECTORY, KDC, REPOSITORY, Cluster, Node, Topology
 from tuchanka.topology.values import EXISTING, expand_home
 
 BUILT_IN = "default.toml"

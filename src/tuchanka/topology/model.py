@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, get_args, get_origin
 from pydantic import BaseModel, ConfigDict, Field, create_model
 
 from tuchanka.topology import failover, found, machines, monitoring, network, requirements, services, types, values
+from tuchanka.topology.instance import Instance, Vip
 from tuchanka.topology.key import Key, default_of, key_of
 from tuchanka.topology.replicas import Replica
 
@@ -19,11 +20,11 @@ TABLES: Mapping[type, str] = {
     Replica: "``[clusters.CLUSTER.replicas.NAME]``.",
     network.Witness: "``[witness]``.",
     services.ServiceMachine: "``[services.NAME]``.",
-    types.Vip: "``primary_vip`` and each of ``standby_vips``.",
+    Vip: "``primary_vip`` and each of ``standby_vips``.",
     failover.Synchronous: "``synchronous``.",
     services.Job: "``[[clusters.CLUSTER.instances.INSTANCE.jobs]]``.",
     requirements.Requirements: "``requires``.",
-    types.Instance: "``[clusters.CLUSTER.instances.INSTANCE]``.",
+    Instance: "``[clusters.CLUSTER.instances.INSTANCE]``.",
     failover.FencingDevice: "``[clusters.CLUSTER.fencing.devices.NODE]``.",
     failover.Fencing: "``[clusters.CLUSTER.fencing]``.",
     failover.Patroni: "``[clusters.CLUSTER.patroni]``; the names and the least values are Patroni's own.",

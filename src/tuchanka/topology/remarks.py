@@ -1,7 +1,8 @@
 """The keys and the words that the lints of both stacks share."""
 
 from tuchanka.base.errors import Problem
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 
 def instance_key(cluster: Cluster, instance: Instance) -> str:

@@ -22,8 +22,8 @@ from tuchanka.cluster.deployment.folder import (
 )
 from tuchanka.cluster.state_store.marker import FORMAT
 from tuchanka.machines.providers.nspawn.provider import NspawnProvider
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.load import default_text, load, parse
-from tuchanka.topology.types import Instance
 
 HOLDER = """
 import sys

@@ -48,8 +48,9 @@ from tuchanka.postgres.single_server import SingleServer, Slot, read_rules, read
 from tuchanka.stacks.common import instance as instances
 from tuchanka.topology.differ import differences
 from tuchanka.topology.inheritance import with_inheritance
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.load import parse
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.types import Topology
 
 pytestmark = pytest.mark.slow
 

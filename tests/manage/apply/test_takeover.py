@@ -31,9 +31,10 @@ from tuchanka.manage.moves.guards import list_own_databases
 from tuchanka.postgres.single_server import SingleServer, read_single_server
 from tuchanka.services.heartbeat import Heartbeat
 from tuchanka.topology.inheritance import with_inheritance
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.load import parse
 from tuchanka.topology.single_server import Inheritance, NodeReplica
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.types import Topology
 
 pytestmark = pytest.mark.slow
 

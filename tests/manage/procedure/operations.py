@@ -22,7 +22,8 @@ from tuchanka.manage.moves.record import Move
 from tuchanka.manage.procedure.tasks import Procedure
 from tuchanka.node.archive.pgbackrest import NOTHING, Info
 from tuchanka.node.archive.target import Target, make_target
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster, Topology
 
 BUILDER = re.compile(r"^def ([a-z]\w*)\((?:(?!\n\n).)*?\) -> Procedure:", re.MULTILINE | re.DOTALL)
 WORDS = {"name": "reports", "nodes": "pg1", "others": "reports", "node": "pg1", "options": "--prune"}

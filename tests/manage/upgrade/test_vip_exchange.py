@@ -11,8 +11,9 @@ from tuchanka.manage.moves.record import Move
 from tuchanka.manage.upgrade.new_version import with_instance
 from tuchanka.manage.upgrade.vip_exchange import check_endpoints, vip_changes, with_changes
 from tuchanka.stacks.pacemaker.operate.reconfigure import rename_vips
+from tuchanka.topology.instance import NO_VIP
 from tuchanka.topology.load import default_text, parse
-from tuchanka.topology.types import NO_VIP, Topology
+from tuchanka.topology.types import Topology
 
 TEXT = default_text()
 TOPOLOGY = parse(TEXT, "t")

@@ -9,8 +9,8 @@ import pytest
 from tuchanka.measure.client.identity import Identity
 from tuchanka.measure.session.facts import Seen
 from tuchanka.measure.session.ready import Readiness, judge
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.load import load
-from tuchanka.topology.types import Instance
 
 SETTINGS = {"max_connections": 100}
 RECEIVER = {"timeline": 1, "host": "10.0.0.1", "port": 5432, "conninfo": "application_name=pg2"}

@@ -19,7 +19,7 @@ from tests.real.lab import wait_for
 from tests.stacks.pacemaker.scheduler import NodeView, View, schedule
 from tuchanka.node.crm import CIB, INFINITY
 from tuchanka.node.restore.scores import BEST_SCORE
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 AGENT = "/usr/lib/ocf/resource.d/tuchanka/pgsqlms"
 ROLES = {0: "Unpromoted", 7: "Stopped", 8: "Promoted"}

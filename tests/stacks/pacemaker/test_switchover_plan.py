@@ -15,8 +15,8 @@ from tuchanka.stacks.pacemaker.operate import switchover
 from tuchanka.stacks.pacemaker.operate.control import left_on
 from tuchanka.stacks.pacemaker.operate.switchover import Switch, caught_up, choose_standby, standby_refusal
 from tuchanka.topology.failover import Synchronous
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.load import load
-from tuchanka.topology.types import Instance
 
 KROGAN2 = CLUSTER.instance("krogan2")
 STATE = join_reports(CLUSTER, healthy())

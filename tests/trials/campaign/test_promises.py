@@ -2,8 +2,9 @@ from dataclasses import replace
 
 from tuchanka.measure.analysis.checks.catalogue import EXAMINERS
 from tuchanka.topology.failover import Fencing
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.load import load
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster
 from tuchanka.trials.campaign.promises import instances_of, keeps_commits, keeps_reads, promises
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.fault import Fault

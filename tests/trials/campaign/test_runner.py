@@ -21,8 +21,9 @@ from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.measure.events.kinds import Event, EvidenceKept, RolledBack, RunStarted, TrialEnded, TrialStarted
 from tuchanka.stacks.pacemaker.stack import STACK
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.load import load
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster
 from tuchanka.trials.campaign import runner as module
 from tuchanka.trials.campaign.evidence import HELPERS
 from tuchanka.trials.campaign.history import History

@@ -14,8 +14,9 @@ from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.stacks.pacemaker.stack import Pacemaker
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.load import load
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.fault import Target
 from tuchanka.trials.faults.people import aftermath, mistakes, surroundings

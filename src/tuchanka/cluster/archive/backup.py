@@ -29,7 +29,7 @@ from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.wal import parse_segment, segment_name
 from tuchanka.node.postgres.work_state import Note, ignore_note
 from tuchanka.node.postgres.work_unit import Command, Work, find_work, run_work, wait_for_work
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 
 async def find_repository(machine: Runner, instance: str, name: str = "") -> Runner:

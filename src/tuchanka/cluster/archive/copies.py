@@ -18,7 +18,8 @@ from tuchanka.node.archive.restore import (
 from tuchanka.node.postgres import storage
 from tuchanka.node.postgres.controldata import ControlData, parse_controldata
 from tuchanka.node.postgres.data_files import handle
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 # Prints nothing for a half-rewritten directory, or one without a whole control file. Any other failure is an error.
 CONTROL = """

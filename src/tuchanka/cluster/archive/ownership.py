@@ -18,7 +18,7 @@ from tuchanka.node.archive.paths import FIRST, Repository, keeper_unit, locate_a
 from tuchanka.node.archive.pgbackrest import Unavailable
 from tuchanka.node.archive.repositories import try_each
 from tuchanka.services.archive.service import archive_of, archived_here, render_own_conf
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 IDENTIFIER = 'LC_ALL=C "$1/pg_controldata" -D "$2" | sed -n "s/^Database system identifier: *//p"'
 FORGET = """

@@ -15,7 +15,7 @@ from tuchanka.node.archive.target import RecoveryPoint
 from tuchanka.node.archive.timelines import list_histories
 from tuchanka.node.postgres import storage, trial_start
 from tuchanka.node.postgres.long_work import run_long
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 USABLE = BEGUN + ' || test -z "$(ls -A "$1" 2>/dev/null)"'
 # Prints the fields of Room, and a word if a tablespace does not fit on its disk twice.

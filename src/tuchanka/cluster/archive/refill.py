@@ -22,7 +22,8 @@ from tuchanka.node.archive.resolve import ArchiveGap
 from tuchanka.node.archive.target import LATEST, RecoveryPoint, Target
 from tuchanka.node.postgres.controldata import ControlData, lsn
 from tuchanka.node.postgres.psql import psql
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 NO_RESPONSE = 2
 """The exit status of pg_isready."""

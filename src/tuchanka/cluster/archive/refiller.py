@@ -18,7 +18,7 @@ from tuchanka.node.archive.restore import Recovered, publish_recovery, put_old_d
 from tuchanka.node.archive.successor import build_successor, swap_in
 from tuchanka.node.archive.target import RecoveryPoint
 from tuchanka.node.postgres.data_files import handle
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 
 @dataclass(slots=True)

@@ -11,7 +11,7 @@ from tuchanka.node.archive.owner import StoredArchive
 from tuchanka.node.archive.repositories import try_each
 from tuchanka.node.archive.resolve import EVERYTHING, HistoryLost, Scope, check_archive, resolve_target
 from tuchanka.node.archive.target import RecoveryPoint, Target
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 
 async def check_backups(

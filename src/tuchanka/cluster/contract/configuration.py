@@ -13,8 +13,9 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.machines.base import Node
 from tuchanka.services.claims import OwnedPath, Port
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.traits import NAMES
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.types import Cluster, Topology
 
 Consequence = Literal["nothing", "reload", "vip", "service", "qdevice", "maintenance", "restart", "stack"]
 """What it takes to put a change in force, the mildest first. ``reload`` and ``restart`` are PostgreSQL's."""

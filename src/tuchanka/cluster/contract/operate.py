@@ -11,7 +11,8 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.state import ClusterState
 from tuchanka.machines.base import Node
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 Operation = Callable[[Note], Coroutine[Any, Any, ClusterState]]
 """Runs an operation, reports what it waits for, and returns the resulting state of the cluster."""

@@ -7,7 +7,8 @@ from typing import Literal, Protocol
 from tuchanka.cluster.contract.operate import Work
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 Purpose = Literal["up", "restore", "start"]
 """The command for which a cold start is planned."""

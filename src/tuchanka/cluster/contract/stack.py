@@ -23,8 +23,9 @@ from tuchanka.machines.systems.server_files import render_server_files
 from tuchanka.node.events.rules import EventRule
 from tuchanka.postgres.replica_files import render_replica_files
 from tuchanka.services import registry
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.traits import NAMES, StackName
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.types import Cluster, Topology
 
 Part = TypeVar("Part")
 

@@ -19,8 +19,9 @@ from tuchanka.cluster.state_store.record import Record, TextRecord, list_records
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.paths import PROBE_PREFIX, RUN, LabPaths
 from tuchanka.topology.found import SERVERS
+from tuchanka.topology.instance import Instance, Vip
 from tuchanka.topology.load import KEPT, parse
-from tuchanka.topology.types import Instance, Topology, Vip
+from tuchanka.topology.types import Topology
 
 STAGES = ("create", "install", "setup")
 Stages = dict[str, tuple[str, ...]]

@@ -29,8 +29,9 @@ from tuchanka.services.base import (
 )
 from tuchanka.services.tls import patroni_cluster_of
 from tuchanka.topology.endpoint import list_proxied, list_proxy_hosts
+from tuchanka.topology.instance import Vip
 from tuchanka.topology.links import list_addresses
-from tuchanka.topology.types import AnyMachine, Cluster, Topology, Vip
+from tuchanka.topology.types import AnyMachine, Cluster, Topology
 
 OF_ALL = ("replication", "corosync_key")
 """The names of the secrets that every lab has."""

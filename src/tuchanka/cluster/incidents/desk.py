@@ -21,8 +21,9 @@ from tuchanka.cluster.incidents.service import judge_service, list_lost_copies
 from tuchanka.cluster.incidents.timeline import add_flapping, merge_events
 from tuchanka.node.events.log import NodeEvent, has_running_command
 from tuchanka.node.rejoin.report import parse_report
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.monitoring import SEVERITIES
-from tuchanka.topology.types import DAY_S, Cluster, Instance
+from tuchanka.topology.types import DAY_S, Cluster
 
 SERVICE = "service"
 SETTLE_S, LATEST_S, CALM_S = 15.0, 40.0, 10.0

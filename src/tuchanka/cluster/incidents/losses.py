@@ -5,7 +5,7 @@ from typing import Literal, NamedTuple
 
 from tuchanka.cluster.incidents.outages import LEAD_S, Outage
 from tuchanka.node.events.log import MODES, NodeEvent
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 MAY_GO_BACK = frozenset({"upgrade", "detach"})
 """The commands whose recorded changes can return to older data."""

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from tuchanka.base.durations import format_duration
 from tuchanka.node.events.log import NodeEvent
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 ENDS_SERVICE = frozenset({"crash", "hang", "stopped", "node-down", "withdrawn", "fenced", "interrupted"})
 SILENCES = frozenset({"quorum-lost", "node-lost", "node-silent"})

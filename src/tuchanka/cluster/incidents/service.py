@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from tuchanka.cluster.incidents.news import CopyNews, News
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 
 @dataclass(frozen=True, slots=True)

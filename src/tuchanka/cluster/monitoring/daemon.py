@@ -36,9 +36,10 @@ from tuchanka.node.rejoin.state import measure_age
 from tuchanka.node.session import Session
 from tuchanka.node.timers import MISUSED, report_exit
 from tuchanka.services.monitor import ALERT_S, PEER_PORT, RECEIVERS, SETTINGS, STATE, UNDELIVERED
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import find_client_address
 from tuchanka.topology.monitoring import Receiver
-from tuchanka.topology.types import DAY_S, Instance, Node
+from tuchanka.topology.types import DAY_S, Node
 
 LOG = logging.getLogger(__name__)
 

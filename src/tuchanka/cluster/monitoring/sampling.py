@@ -11,7 +11,7 @@ from tuchanka.node.data_directory import PID_FILE, is_working_in, parse_postmast
 from tuchanka.node.guard.node import has_address
 from tuchanka.node.pair.settings import PairFiles
 from tuchanka.node.session import Session
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 ANSWER_S, CONNECT_S = 15.0, 2.0
 

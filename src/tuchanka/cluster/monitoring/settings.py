@@ -10,10 +10,11 @@ from tuchanka.services.monitor import has_exchange
 from tuchanka.services.observer import list_observed
 from tuchanka.topology.endpoint import list_trusted_subnets
 from tuchanka.topology.failover import Fencing, FencingDevice, Patroni, Synchronous
+from tuchanka.topology.instance import Instance, Vip
 from tuchanka.topology.monitoring import Metrics
 from tuchanka.topology.network import Proxy, Witness
 from tuchanka.topology.replicas import Replica
-from tuchanka.topology.types import Cluster, Instance, Node, Topology, Vip
+from tuchanka.topology.types import Cluster, Node, Topology
 
 ADDRESSES = ("address", "client_address", "private_address", "bmc")
 

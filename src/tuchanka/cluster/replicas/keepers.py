@@ -20,7 +20,7 @@ from tuchanka.node.replica import files
 from tuchanka.node.replica.server import observe_server
 from tuchanka.node.restore.primary import prepare_primary
 from tuchanka.services.replicas import describe_copy
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 LOGIN_S, QUIET_S = 10.0, 300.0
 WRITE = """umask 022; mkdir -p "${0%/*}"; printf %s "$1" > "$0.new"; sync "$0.new"

@@ -26,7 +26,8 @@ from tuchanka.manage.apply.steps.base import ShownStep
 from tuchanka.manage.lint.topology import lint
 from tuchanka.migrations.servers.old_files import REMOVE_PATCHED_PAF
 from tuchanka.topology.differ import differences
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Topology
 from tuchanka.topology.values import SECRET_NAME, is_setting
 
 EARLIER_S = 360

@@ -16,9 +16,10 @@ from tuchanka.base.files import printable
 from tuchanka.manage.adopt.verdicts import find_doubts
 from tuchanka.stacks.common.survey import FILES, Account, Table, Unseen, note_unseen, plain_name
 from tuchanka.topology.found import SERVERS, FoundCluster
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.load import parse
 from tuchanka.topology.model import TopologyInput
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.types import Cluster, Topology
 
 INLINE = re.compile(
     r"sites\.[^.]+|clusters\.[^.]+\.nodes\.[^.]+|.*\.(primary_vip|standby_vips|synchronous|parameters)"

@@ -9,7 +9,8 @@ from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.node.postgres.psql import psql
 from tuchanka.services.heartbeat import CREATE_TABLE, DATABASE, PASSWORD, USER, grants
-from tuchanka.topology.types import NO_VIP, Cluster, Instance
+from tuchanka.topology.instance import NO_VIP, Instance
+from tuchanka.topology.types import Cluster
 
 MARK = "created by tuchanka for drills"
 OF_OTHERS = f"""

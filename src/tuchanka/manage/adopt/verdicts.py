@@ -4,8 +4,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from tuchanka.base.errors import Problem
+from tuchanka.topology.instance import NO_VIP
 from tuchanka.topology.prediction import Prediction, TimingSheet
-from tuchanka.topology.types import NO_VIP, Topology
+from tuchanka.topology.types import Topology
 
 OF_NODES = frozenset({"failover", "failover without device", "self-fence", "unnoticed"})
 """The reactions that don't depend on how a failed server is restarted."""

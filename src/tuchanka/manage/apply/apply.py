@@ -45,8 +45,9 @@ from tuchanka.manage.procedure.tasks import Act, Procedure, Task, carry_out
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.topology.differ import differences
 from tuchanka.topology.endpoint import list_proxy_hosts
+from tuchanka.topology.instance import Vip
 from tuchanka.topology.links import list_rewired
-from tuchanka.topology.types import AnyMachine, Topology, Vip
+from tuchanka.topology.types import AnyMachine, Topology
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,8 @@ from tuchanka.manage.apply.planning.wanted import parse_settings
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.slots.rules import name_replica
 from tuchanka.postgres.known import amount
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Topology
 
 DEFAULTS = {"max_locks_per_transaction": "64", "max_prepared_transactions": "0"}
 """The limits that the rendered files may leave out."""

@@ -29,8 +29,8 @@ from tuchanka.manage.install.supplies import check_joining_node, list_required
 from tuchanka.node.archive.paths import REPOSITORIES, SECRETS
 from tuchanka.postgres.dependencies import check_named_extensions
 from tuchanka.stacks.common.replication_tls import check_certificates
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import collect_second_addresses, has_two_networks, list_rewired
-from tuchanka.topology.types import Instance
 
 
 async def rehearse_work(transition: Transition, plan: Plan, work: Work, progress: Progress) -> list[str]:

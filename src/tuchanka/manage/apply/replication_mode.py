@@ -7,7 +7,7 @@ from tuchanka.base.waiting import wait_until
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.node.postgres.psql import psql
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 SETTLE_S = 60.0
 STANDBYS = "select sync_state || ' ' || application_name from pg_stat_replication where state = 'streaming';\n"

@@ -31,8 +31,9 @@ from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.tls import offers_tls, wanted_settings
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE
 from tuchanka.stacks.common.own_objects import list_own_roles
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import list_addresses
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster
 
 HOLDS = ("the trust in the old CA",)
 RELOAD_S = 30.0

@@ -16,7 +16,8 @@ from tuchanka.manage.apply.planning.model import (
 from tuchanka.manage.apply.planning.server import AT_LEAST
 from tuchanka.manage.apply.steps.base import Downtime, ShownStep
 from tuchanka.postgres.sizing import Sizing
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster, Topology
 
 ORIGINS: Mapping[Origin, str] = {
     "topology": "the topology has changed",

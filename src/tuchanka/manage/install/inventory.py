@@ -30,8 +30,9 @@ from tuchanka.services.base import LAB_CA, client_networks
 from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.services.node_package import HOME, LINK
 from tuchanka.topology.endpoint import list_callers
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.remarks import instance_key
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.types import Cluster, Topology
 
 SETTINGS = str(PurePosixPath(LAB_CA).parent)
 ON_EVERY_MACHINE = (

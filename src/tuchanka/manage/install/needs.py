@@ -13,7 +13,8 @@ from tuchanka.services.observer import is_asked
 from tuchanka.services.proxy.service import ProxyService, is_pooled
 from tuchanka.services.replicas import view_as_node
 from tuchanka.topology.endpoint import list_proxied
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Topology
 
 
 def instances_on(topology: Topology, machine: str) -> tuple[Instance, ...]:

@@ -30,7 +30,8 @@ from tuchanka.services.proxy import service as proxy
 from tuchanka.stacks.common.instance import password_files, set_heartbeat_password, set_passwords
 from tuchanka.stacks.common.replication_tls import renew_trust
 from tuchanka.topology.endpoint import list_proxied
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 NEW = ".tuchanka-new"
 RELOAD_S = 120.0

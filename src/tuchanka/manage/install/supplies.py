@@ -22,7 +22,8 @@ from tuchanka.manage.install.ownership import refuse_path_conflicts
 from tuchanka.node.postgres import storage
 from tuchanka.postgres.dependencies import Dependency, Inventory, find_lacking, read_inventory, refuse_lacking
 from tuchanka.postgres.single_server import CERTIFICATE_FILES, find_packages
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Topology
 
 SUPPLY_S = 180.0
 SUPPLIED = frozenset({"locale", "dictionary", "log"})

@@ -36,7 +36,8 @@ from tuchanka.node.archive.paths import SECRETS
 from tuchanka.node.postgres import data_files, trial_start
 from tuchanka.node.postgres.recover import is_standby
 from tuchanka.services.base import LAB_CA
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster, Topology
 
 OWNERSHIP = {
     "record": f"ls {RECORD}",

@@ -28,7 +28,8 @@ from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.postgres.single_server import read_as_postgres
 from tuchanka.services.proxy.service import render_removal
 from tuchanka.stacks.common.own_objects import OWN_SESSION, list_own_roles
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Topology
 
 SCRIPT = Path(__file__).with_name("plain_server.sh").read_text(encoding="utf-8")
 LIST_INCLUDED = """\

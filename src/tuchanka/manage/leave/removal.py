@@ -31,7 +31,8 @@ from tuchanka.node.postgres.work_unit import stop_work
 from tuchanka.services import registry
 from tuchanka.services.links import ACTIVATE_ROUTES, is_routes_file
 from tuchanka.services.node_package import HOME as PROGRAMS
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Topology
 
 SCRIPT = Path(__file__).with_name("removal.sh").read_text(encoding="utf-8")
 UNIT_FILE = re.compile(rf"{UNITS}/([^/]+\.(?:service|socket|timer|path))")

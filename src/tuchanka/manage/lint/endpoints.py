@@ -17,10 +17,11 @@ from tuchanka.postgres.proxy_settings import (
 )
 from tuchanka.topology.endpoint import list_proxied
 from tuchanka.topology.explain import suggest_table
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.model import TopologyInput
 from tuchanka.topology.network import PROXY, Proxy
 from tuchanka.topology.remarks import instance_key
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.types import Cluster, Topology
 
 
 def subnets_fit(topology: Topology) -> Iterator[Problem]:

@@ -13,9 +13,10 @@ from tuchanka.postgres.tls import offers_tls
 from tuchanka.services import registry
 from tuchanka.topology.explain import shown, suggest_table
 from tuchanka.topology.inheritance import PRELOADED, list_preloaded, split_list
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.model import TopologyInput
 from tuchanka.topology.remarks import counted, instance_key
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.types import Topology
 
 GIVEN_OUT = range(32768, 61000)
 """Ports that Linux gives to outgoing connections: ip_local_port_range in ip(7)."""

@@ -16,7 +16,7 @@ from tuchanka.machines.base import Node
 from tuchanka.manage.moves.global_objects import carry_out, failures
 from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.session import session
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 PASSWORD_FILE = f"{PATHS.home}/.tuchanka-move"
 CONNECT_S = 3

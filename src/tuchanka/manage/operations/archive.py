@@ -25,8 +25,9 @@ from tuchanka.node.archive.status import ArchiveStatus, archive_status, measure_
 from tuchanka.node.archive.target import RecoveryPoint, Target
 from tuchanka.node.archive.verify import verify_files
 from tuchanka.services.archive.service import archive_of
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import find_client_subnet
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster
 
 
 def select_archived_instances(deployment: Deployment, name: str | None) -> tuple[tuple[Cluster, Instance], ...]:

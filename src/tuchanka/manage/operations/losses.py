@@ -9,7 +9,8 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState
 from tuchanka.node.postgres.discarded_wal import ALL_WAL, find_discarded
 from tuchanka.postgres.lost_commits import Loss, count_loss, count_saved_losses
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 
 def _reachable(state: ClusterState, instance: Instance) -> list[str]:

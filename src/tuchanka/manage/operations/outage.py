@@ -23,7 +23,8 @@ from tuchanka.measure.events.kinds import CommitsCounted, Event, Read, Write
 from tuchanka.measure.heartbeat.config import ranges_query
 from tuchanka.measure.ranges import length, to_ranges
 from tuchanka.node.postgres.psql import psql
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 STEADY_BEATS = 20
 

@@ -33,7 +33,8 @@ from tuchanka.node.archive.restore import Recovered
 from tuchanka.node.archive.target import LATEST, RecoveryPoint, Target
 from tuchanka.node.postgres.data_files import handle
 from tuchanka.node.postgres.psql import psql
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 FIRST_COMMIT = "set synchronous_commit = local;\nselect from pg_current_xact_id();"
 """Marks in the WAL when the new timeline began to serve, which a later recovery to a time needs to know."""

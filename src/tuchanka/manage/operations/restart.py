@@ -6,7 +6,8 @@ from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.manage.operations.outage import Gap
 from tuchanka.manage.operations.switchover import switch_over
 from tuchanka.manage.operations.up import wait_healthy
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 
 async def restart_instance(

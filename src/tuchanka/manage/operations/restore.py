@@ -14,7 +14,8 @@ from tuchanka.migrations.servers.older_nodes import prepare_start
 from tuchanka.node.postgres import storage
 from tuchanka.node.postgres.discarded_wal import WalVanished, find_discarded, save_wal
 from tuchanka.node.postgres.identity import refuse_other_server
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,7 +21,8 @@ from tuchanka.manage.procedure.record import end_change
 from tuchanka.manage.procedure.tasks import Act, Procedure, Task, carry_out, hold_nothing, take_tasks
 from tuchanka.postgres.dependencies import compare_inventories, read_inventory
 from tuchanka.postgres.prewarm import PREWARM_S, prewarm
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 REPEAT_S = 600.0
 """For this long, the command ``switchover`` without a target continues an interrupted switchover."""

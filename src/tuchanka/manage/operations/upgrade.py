@@ -33,8 +33,9 @@ from tuchanka.manage.upgrade.new_version import remove_servers
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.logical_slots import TRANSIENT
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.load import parse
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,7 +27,7 @@ from tuchanka.node.restore.node_state import KeptInstance
 from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.postgres.replica_files import render_conninfo
 from tuchanka.services.replicas import describe_copy
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 REPLAY_S, LAST_WAL_S = 90.0, 1.0
 LOGICAL_SLOTS = "select slot_name from pg_replication_slots where slot_type = 'logical' and not temporary"

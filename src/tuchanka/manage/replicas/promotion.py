@@ -23,7 +23,8 @@ from tuchanka.node.replica.server import start_server, stop_server
 from tuchanka.postgres.tls import offers_tls
 from tuchanka.services.base import LAB_CA
 from tuchanka.services.replicas import describe_copy
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Topology
 
 UNFINISHED = f"{DETACHED}/replica.json"
 """The replica's settings, from before the promotion until the end of the detach."""

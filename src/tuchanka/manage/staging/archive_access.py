@@ -26,7 +26,7 @@ from tuchanka.node.archive.contents import must_answer
 from tuchanka.node.archive.paths import FIRST, Repository
 from tuchanka.node.archive.repositories import try_each
 from tuchanka.services.archive.service import KEEP_ALIVE, archive_of, pgbackrest_conf
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 SERVE = Path(__file__).with_name("serve_archive.sh").read_text(encoding="utf-8")
 READER_PORT = 8434

@@ -16,7 +16,7 @@ from tuchanka.machines.systems.system import UNITS
 from tuchanka.node.archive import apart
 from tuchanka.node.archive.restore import RESERVE_BYTES
 from tuchanka.postgres import standalone
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.values import controlled
 
 GENERATIONS = ("a", "b")

@@ -16,7 +16,7 @@ from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 SETTINGS = "postgresql.conf"
 SYSTEM = "postgresql.auto.conf"

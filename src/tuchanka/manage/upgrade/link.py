@@ -36,7 +36,8 @@ from tuchanka.postgres import pg_upgrade
 from tuchanka.postgres.dependencies import find_lacking, list_for_version, read_inventory, refuse_lacking
 from tuchanka.postgres.tls import OFF
 from tuchanka.stacks.common.instance import initdb, refuse_data
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 # Arguments: the data directory, and where a broken copy may be. Prints the available bytes, then those of the data.
 ROOM = """\

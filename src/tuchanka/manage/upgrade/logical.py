@@ -39,7 +39,8 @@ from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.work_unit import stop_work, wait_for_work
 from tuchanka.postgres import pg_upgrade
 from tuchanka.postgres.logical_slots import WITHOUT_SYNC
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,7 +29,8 @@ from tuchanka.services.archive.service import SERVER
 from tuchanka.services.extensions import created
 from tuchanka.services.proxy.service import render_lookup
 from tuchanka.stacks.common.instance import initdb, replicator_sql
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster, Topology
 
 
 async def adopt(

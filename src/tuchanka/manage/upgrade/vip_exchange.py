@@ -20,8 +20,9 @@ from tuchanka.manage.upgrade.new_version import put_files, with_instance
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.streaming import STREAMS
 from tuchanka.postgres.tls import listens_everywhere
+from tuchanka.topology.instance import Instance, Vip
 from tuchanka.topology.links import find_client_subnet
-from tuchanka.topology.types import Cluster, Instance, Topology, Vip
+from tuchanka.topology.types import Cluster, Topology
 
 STREAM_S = 30.0
 

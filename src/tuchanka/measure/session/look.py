@@ -15,7 +15,7 @@ from tuchanka.measure.client.target import Target
 from tuchanka.measure.session import facts
 from tuchanka.measure.session.facts import Seen
 from tuchanka.measure.session.ready import Readiness, judge
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 ASK_S = 5.0
 # What a primary writes gets to a healthy standby in no time; but one may just be connecting again.

@@ -27,7 +27,7 @@ from tuchanka.postgres.readiness import (
     named,
     report_read_only,
 )
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 # An archive that failed just now may work the next time.
 FAILS_S = 60

@@ -8,7 +8,7 @@ from tuchanka.base.runner import Runner
 from tuchanka.measure.client.connection import Answer, Deadline, Unreachable
 from tuchanka.node.postgres.psql import NOT_CONNECTED, as_owner, command
 from tuchanka.node.postgres.replicator import why_not_in
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 LOGIN_S = 15.0
 """The time for SSH, sudo and psql, in addition to the time for a statement."""

@@ -8,7 +8,8 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.migrations.servers.migration import Migration, WriteFiles
 from tuchanka.node.postgres.psql import psql
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 TITLE = "CONNECT for Patroni's roles"
 CONSEQUENCE = "a former primary is rewound even if PUBLIC may not connect to the database postgres"

@@ -38,9 +38,10 @@ from tuchanka.services.claims import OwnedPath
 from tuchanka.services.node_package import render_program
 from tuchanka.services.templating import fill
 from tuchanka.topology.endpoint import replicates_through_vip
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import list_client_subnets
 from tuchanka.topology.services import Directory
-from tuchanka.topology.types import DIRECTORY, KDC, Cluster, Instance, Topology
+from tuchanka.topology.types import DIRECTORY, KDC, Cluster, Topology
 
 PACKAGE = "tuchanka.services.accounts"
 SYSTEMD = "/etc/systemd/system"

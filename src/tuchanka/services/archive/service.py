@@ -41,8 +41,9 @@ from tuchanka.services.node_package import (
     render_program,
 )
 from tuchanka.services.templating import fill
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.services import Archive
-from tuchanka.topology.types import DAY_S, Cluster, Instance, Topology
+from tuchanka.topology.types import DAY_S, Cluster, Topology
 
 BREAKER_S = 10
 """How long a store that failed isn't asked again."""

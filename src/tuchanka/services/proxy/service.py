@@ -18,9 +18,10 @@ from tuchanka.services.node_package import render_program
 from tuchanka.services.scram import verifier
 from tuchanka.services.templating import fill
 from tuchanka.topology.endpoint import find_endpoint, list_proxied, list_proxy_hosts, list_proxy_ports
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.network import PROXY
 from tuchanka.topology.remarks import instance_key
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.types import Topology
 
 PACKAGE = "tuchanka.services.proxy"
 UNITS = "/etc/systemd/system"

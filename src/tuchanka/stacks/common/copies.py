@@ -23,8 +23,9 @@ from tuchanka.node.postgres.identity import (
 from tuchanka.node.postgres.pg_ctl import runs
 from tuchanka.node.postgres.psql import as_owner, command, skip_to_json
 from tuchanka.node.postgres.work_state import WorkState
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import has_two_networks
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster
 
 # pg_current_wal_lsn() is an error on a standby, so each use of it stands behind pg_is_in_recovery(). The control file
 # learns of a promotion's timeline only with a checkpoint, the names of the log's files at once. A WAL receiver is

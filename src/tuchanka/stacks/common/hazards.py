@@ -15,7 +15,7 @@ from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited
 from tuchanka.node.archive.paths import CHECKER, FIRST, SECOND, STORE_CA, Repository
 from tuchanka.node.postgres.psql import as_owner, command
 from tuchanka.services.base import DIRECTORY_CA, EXPIRY_S, TLS_CERTIFICATE
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 SCRIPT = Path(__file__).with_name("hazards.sh").read_text(encoding="utf-8")
 HOUR_S = 3600

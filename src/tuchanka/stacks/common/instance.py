@@ -17,7 +17,7 @@ from tuchanka.services import heartbeat, registry
 from tuchanka.services.proxy.service import render_lookup
 from tuchanka.services.scram import verifier
 from tuchanka.stacks.common.replication_tls import trust_new_instance
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 INITDB_S = 120.0
 ALTER = "select format('alter role %I password %L', rolname, '{1}') from pg_roles where rolname = '{0}' \\gexec\n"

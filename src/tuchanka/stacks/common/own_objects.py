@@ -11,7 +11,8 @@ from tuchanka.postgres.single_server import MARK
 from tuchanka.services import registry
 from tuchanka.services.base import Sql
 from tuchanka.stacks.common.instance import replicator_sql, set_passwords
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 UNLOGGED = "set log_statement = none;\nset log_min_duration_statement = -1;\nset log_min_error_statement = panic;\n"
 OWN_SESSION = f"{UNLOGGED}set synchronous_commit = local;\n"

@@ -23,10 +23,11 @@ from tuchanka.services.base import LAB_CA, PATRONI_CA_OF, TLS_CERTIFICATE, TLS_K
 from tuchanka.services.proxy.service import PACKAGE, UNITS, locate_tls_file
 from tuchanka.services.templating import fill
 from tuchanka.topology.endpoint import list_proxied, list_proxy_ports
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import find_client_address
 from tuchanka.topology.network import ROLE_CHECK_OFFSET, Proxy
 from tuchanka.topology.traits import StackName
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.types import Topology
 
 LEAST_SILENCE_S = 25
 

@@ -39,7 +39,7 @@ from tuchanka.stacks.common.copies import Answer, streams
 from tuchanka.stacks.common.hazards import Hazards, read_hazards, render_hazards_probe
 from tuchanka.stacks.common.port_claims import PortClaim, claims_command, read_claims
 from tuchanka.stacks.common.slot_guard import RESERVE_PERCENT
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 # With less of its disk free a server soon stops; so much is a matter of minutes for a busy one.
 ROOM = 0.05

@@ -23,7 +23,8 @@ from tuchanka.node.postgres.replicator import trust_file
 from tuchanka.postgres.config import APPLY_NONLOCAL_BIND
 from tuchanka.postgres.tls import listens_everywhere, offers_tls, wanted_settings
 from tuchanka.services.base import LAB_CA
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 OFFER_S = 20.0
 TO_OFFER = ("ssl", "ssl_cert_file", "ssl_key_file")

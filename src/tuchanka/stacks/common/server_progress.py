@@ -7,7 +7,8 @@ from tuchanka.base.waiting import together, while_progressing
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.state import ClusterState
 from tuchanka.node.postgres.long_work import SERVER_STILL_S, Meter
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 T = TypeVar("T")
 

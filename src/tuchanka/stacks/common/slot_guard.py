@@ -10,7 +10,8 @@ from tuchanka.node.slots.rules import name_replica
 from tuchanka.node.slots.timeouts import TimeoutSettings
 from tuchanka.postgres.logical_slots import TIMEOUT_OVERRIDES, derive_sync_settings
 from tuchanka.services.node_package import render_program
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 RESERVE_PERCENT = 10
 PROGRAM = "/usr/lib/tuchanka/slot-guard"

@@ -5,7 +5,8 @@ from collections.abc import Iterable
 from tuchanka.base import directories
 from tuchanka.base.directories import OWNER, parent_of
 from tuchanka.base.files import File
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Topology
 
 PROGRAM = "/usr/lib/tuchanka/directories"
 DROP_IN = "10-storage-"

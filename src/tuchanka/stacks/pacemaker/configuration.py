@@ -55,7 +55,8 @@ from tuchanka.stacks.pacemaker.render.withdrawal import WITHDRAWAL_PATHS
 from tuchanka.stacks.pacemaker.timing import between
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.failover import ALL, STOCK
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster, Topology
 
 QUERY_S, SETTLE_S = 8, 60
 IN_MAINTENANCE = with_variables(

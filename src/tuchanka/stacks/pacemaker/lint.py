@@ -7,9 +7,10 @@ from tuchanka.base.errors import Problem
 from tuchanka.stacks.pacemaker.timing.derive import timing_of, timing_with_exact_watchdogs, unfenced
 from tuchanka.stacks.pacemaker.timing.predict import predict_lost_standby_s, predict_power_off
 from tuchanka.stacks.pacemaker.timing.rules import LEVELS, PAIR_RULES, least_fencing_ms, rules
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.machines import UNMEASURED_FACTOR
 from tuchanka.topology.remarks import counted, describe_fallback, instance_key
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.types import Cluster, Topology
 
 SLOW = frozenset({"stop_timeout_s", "wal_sender_timeout_ms", "wal_retrieve_retry_interval_ms", "dc_deadtime_s"})
 """The keys of rules that only cost time: a lab must keep them for its predictions."""

@@ -31,7 +31,7 @@ from tuchanka.stacks.pacemaker.adopt.unknowns import find_unknowns
 from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
 from tuchanka.stacks.pacemaker.timing.derive import LONGEST_S
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.values import SECRET_NAME
 
 NEEDS = "a corosync.conf with two nodes"

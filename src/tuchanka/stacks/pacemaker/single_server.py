@@ -16,7 +16,8 @@ from tuchanka.node.pair.settings import PairFiles
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate import control
 from tuchanka.stacks.pacemaker.render import helpers
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 # Arguments: the helpers' units. They outlast Pacemaker, and first aid would restart a server that stops.
 STOP_HELPERS = """\

@@ -24,8 +24,9 @@ from tuchanka.stacks.pacemaker.observe.reports import find_incomplete, join_repo
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.predict import predict
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.prediction import Prediction, Reaction
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.types import Cluster, Topology
 
 # To look at a cluster takes none of these, and half of the time of ``status`` goes into imports.
 lazy from tuchanka.measure.events.kinds import Event

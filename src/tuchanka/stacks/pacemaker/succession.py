@@ -31,7 +31,8 @@ from tuchanka.stacks.pacemaker.operate.setup import enroll_nodes, revoke_earlier
 from tuchanka.stacks.pacemaker.restore import bring_up, cold_start
 from tuchanka.stacks.pacemaker.restore.needs import need_of
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 STREAM_S = 45.0
 SLOT = "tuchanka_successor"

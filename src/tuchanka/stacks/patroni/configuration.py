@@ -59,8 +59,9 @@ from tuchanka.stacks.patroni.names import (
 from tuchanka.stacks.patroni.operate import observe, patronictl
 from tuchanka.stacks.patroni.reports import ETCD_S, read_keys
 from tuchanka.topology.endpoint import list_callers
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.remarks import instance_key
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.types import Cluster, Topology
 
 IGNORED = "ignore_slots"
 PARAMETER = "postgresql.parameters."

@@ -15,7 +15,8 @@ from tuchanka.stacks.common.own_objects import adopt_restored_data
 from tuchanka.stacks.patroni.names import AS_ETCD_CLIENT, NAMESPACE, InstanceNames, endpoints
 from tuchanka.stacks.patroni.operate import HEALTHY_S, bring_up, enable, observe, restore, start_etcd, stop_instances
 from tuchanka.stacks.patroni.planned_work import wait_for_promotion
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 # How far the instance was, and who may take over: a copy that goes back would never be promoted with that. What an
 # administrator has configured stays. The node is named: else it would have to log in at its own server to learn its

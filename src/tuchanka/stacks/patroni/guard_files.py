@@ -8,7 +8,8 @@ from tuchanka.node.guard.settings import GuardSettings
 from tuchanka.services.base import PATRONI_CA, PATRONI_CERTIFICATE, PATRONI_KEY
 from tuchanka.services.node_package import read_node_file, render_program, render_restart
 from tuchanka.stacks.patroni.names import CLIENT_PORT, NAMESPACE, InstanceNames, members
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster, Topology
 
 PROGRAM, UNITS, UNIT = "/usr/lib/tuchanka/patroni-guard", "/etc/systemd/system", "patroni-guard@.service"
 DROP_IN = f"{UNITS}/patroni@.service.d/guard.conf"

@@ -13,7 +13,8 @@ from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.contract.configuration import PARTS, Part
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.stacks.patroni.settings import settings_of
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 CACHE = "patroni.dynamic.json"
 """Patroni writes the dynamic configuration that it has taken into this file of the data directory."""

@@ -7,8 +7,9 @@ from tuchanka.base.errors import Problem
 from tuchanka.stacks.patroni.names import instances_on, members
 from tuchanka.stacks.patroni.settings import LEAST, Settings, predict, predict_lost_standby_s, rules, settings_of
 from tuchanka.topology.failover import Synchronous
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.remarks import counted, describe_fallback, instance_key
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.types import Cluster, Topology
 
 LEAST_MEMBERS = 3
 

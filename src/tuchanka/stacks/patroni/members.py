@@ -29,7 +29,8 @@ from tuchanka.stacks.patroni.names import (
     patroni_clusters,
 )
 from tuchanka.stacks.patroni.render import etcd_files
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 DEAD_S = 15.0
 # Patroni writes the same when it takes a server over.

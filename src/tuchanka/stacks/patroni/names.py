@@ -13,8 +13,9 @@ from urllib.parse import urlsplit
 
 from tuchanka.base.system_paths import PATHS
 from tuchanka.topology.found import FoundInstance
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.network import ROLE_CHECK_OFFSET, Witness
-from tuchanka.topology.types import Cluster, Instance, Node, Topology
+from tuchanka.topology.types import Cluster, Node, Topology
 
 CLIENT_PORT, PEER_PORT = 2379, 2380
 MOST_MEMBERS = 7

@@ -43,8 +43,9 @@ from tuchanka.stacks.patroni.names import (
 from tuchanka.stacks.patroni.render import REWIND
 from tuchanka.stacks.patroni.reports import NodeReport, find_incomplete, join_reports, read_report, report_script
 from tuchanka.stacks.patroni.state import PatroniState
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import find_client_address
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster
 
 REPORT_S = 8.0
 START_S = 90.0

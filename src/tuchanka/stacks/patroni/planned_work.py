@@ -24,7 +24,8 @@ from tuchanka.stacks.patroni.operate import observe, patronictl, start_on, stop,
 from tuchanka.stacks.patroni.restarting import restart_patroni
 from tuchanka.stacks.patroni.state import PatroniState
 from tuchanka.stacks.patroni.switchover_request import request_switchover
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 MOVED_S = 60.0
 """Without progress of a server."""

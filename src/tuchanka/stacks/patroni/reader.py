@@ -19,7 +19,7 @@ from tuchanka.stacks.patroni.api import CHECK_DCS, ask_api, describe_disagreemen
 from tuchanka.stacks.patroni.event_rules import ELECTED, LEASE_ENDED, RACE, VIP_ADDED
 from tuchanka.stacks.patroni.names import InstanceNames
 from tuchanka.stacks.patroni.settings import KEYS, Settings
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.values import is_setting
 
 NEEDS = "a running Patroni"

@@ -40,9 +40,10 @@ from tuchanka.stacks.patroni.names import (
 )
 from tuchanka.stacks.patroni.settings import find_max_lag, sender_timeout_s, settings_of
 from tuchanka.topology.endpoint import find_local_address
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import find_client_address, find_client_subnet, list_addresses
 from tuchanka.topology.traits import PATRONI
-from tuchanka.topology.types import Cluster, Instance, Node, Topology
+from tuchanka.topology.types import Cluster, Node, Topology
 
 PACKAGE = "tuchanka.stacks.patroni"
 FETCH_S = 5

@@ -46,7 +46,8 @@ from tuchanka.stacks.patroni.names import (
 )
 from tuchanka.stacks.patroni.promotion import Race, read_race, value
 from tuchanka.stacks.patroni.state import PatroniCopy, PatroniState
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster, Topology
 
 ETCD_S = 2
 WATCHDOG = "/dev/watchdog"

@@ -16,7 +16,8 @@ from tuchanka.services.templating import fill
 from tuchanka.stacks.patroni.names import AS_ETCD_CLIENT, NAMESPACE, InstanceNames, endpoints
 from tuchanka.stacks.patroni.render import PACKAGE, UNITS
 from tuchanka.stacks.patroni.settings import settings_of
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 WAIT_S = 40
 """For each of the three waits of restart_patroni.sh, besides Patroni's ``loop_wait``."""

@@ -4,8 +4,9 @@ import math
 from dataclasses import dataclass, fields, replace
 from typing import Annotated, Any
 
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.prediction import Phase, Prediction, Reaction, RuleResult
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster
 
 DYNAMIC = 'Patroni, "Dynamic Configuration Settings"'
 ELECTION_MS = 1000

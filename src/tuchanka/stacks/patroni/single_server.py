@@ -11,7 +11,8 @@ from tuchanka.machines.base import Node
 from tuchanka.node.postgres.psql import psql
 from tuchanka.stacks.patroni import operate
 from tuchanka.stacks.patroni.names import ETCD, ETCD_DATA, InstanceNames, instances_on, members
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 # Arguments: units, of which some may be missing.
 DISABLE = """\

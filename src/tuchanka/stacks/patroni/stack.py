@@ -26,8 +26,9 @@ from tuchanka.stacks.patroni.evidence import EVIDENCE
 from tuchanka.stacks.patroni.names import InstanceNames
 from tuchanka.stacks.patroni.reports import find_incomplete, join_reports, read_report, report_script
 from tuchanka.stacks.patroni.state import PatroniState
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.prediction import Prediction, Reaction
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.types import Cluster, Topology
 
 
 class Patroni:

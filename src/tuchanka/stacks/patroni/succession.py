@@ -15,7 +15,8 @@ from tuchanka.machines.base import Node
 from tuchanka.node.postgres.psql import psql
 from tuchanka.stacks.patroni import members, operate, revocation
 from tuchanka.stacks.patroni.names import InstanceNames, instances_on
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 BRIEF_TTL = "1"
 SLOTS = "select slot_name from pg_replication_slots"

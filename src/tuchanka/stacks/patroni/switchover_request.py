@@ -8,7 +8,8 @@ from tuchanka.base.waiting import UNLIMITED_S
 from tuchanka.machines.base import Node
 from tuchanka.services.base import PATRONI_CA
 from tuchanka.stacks.patroni.names import SECRETS, InstanceNames
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 REQUEST = """
 import base64, http.client, json, os, ssl, sys

@@ -19,7 +19,8 @@ from tuchanka.manage.leave.removal import list_copies
 from tuchanka.node.archive.paths import locate_archive
 from tuchanka.node.postgres import data_files, storage
 from tuchanka.node.postgres.psql import psql
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster, Topology
 from tuchanka.trials.acceptance.inspection import refuse_used
 from tuchanka.trials.acceptance.steps import StepOutcome
 

@@ -17,7 +17,8 @@ from tuchanka.measure.events.drill import ApplicationTimedOut, Attempt
 from tuchanka.postgres.clients import PATIENCE
 from tuchanka.postgres.proxy_access import find_own_endpoint
 from tuchanka.services.heartbeat import PASSWORD
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 from tuchanka.trials.campaign.history import History
 
 

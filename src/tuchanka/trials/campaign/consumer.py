@@ -12,7 +12,8 @@ from tuchanka.cluster.logical_slots import wait_for_slots
 from tuchanka.measure.events.kinds import ChangesCaptured
 from tuchanka.measure.ranges import to_ranges
 from tuchanka.node.postgres.psql import psql
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 from tuchanka.trials.campaign.evidence import ask_primary
 
 SLOT = "trial_consumer"

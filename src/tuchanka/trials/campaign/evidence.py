@@ -21,8 +21,9 @@ from tuchanka.machines.base import Console, Node, Power
 from tuchanka.machines.systems import system_of
 from tuchanka.measure.events.kinds import AlarmsSeen, ClocksCompared, Journal, LogWaits, RunStarted
 from tuchanka.postgres.waiting import COUNT, read_count
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.traits import NAMES, traits_of
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster
 from tuchanka.trials.campaign import clocks
 
 JOURNAL_S = 30.0

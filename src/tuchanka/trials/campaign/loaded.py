@@ -19,7 +19,8 @@ from tuchanka.measure.load.habits import HABITS, Conditions, Mix, choose_table_b
 from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.proxy_access import find_own_endpoint
 from tuchanka.services.heartbeat import PASSWORD
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 from tuchanka.trials.campaign.evidence import ask_primary
 from tuchanka.trials.campaign.habit_servers import LoadSite, Publisher, Server, refuse_taken_names, remove_load
 from tuchanka.trials.campaign.habits import HabitRunner

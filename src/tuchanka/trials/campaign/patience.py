@@ -23,8 +23,9 @@ from tuchanka.measure.analysis.patience import EDGES, KINDS, Interruption, Kind,
 from tuchanka.measure.events.kinds import Event, Write
 from tuchanka.measure.events.shape import validate
 from tuchanka.measure.load.config import Load
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.prediction import Reaction
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster
 from tuchanka.trials.campaign.loaded import loaded
 from tuchanka.trials.campaign.unattended import wait_for_rejoin
 

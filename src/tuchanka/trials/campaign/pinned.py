@@ -11,7 +11,8 @@ from tuchanka.manage.operations.outage import count_commits
 from tuchanka.measure.analysis.beats import find_lost
 from tuchanka.measure.events.kinds import CancellingWritesCounted, Event, PinnedWritesCounted, Write
 from tuchanka.measure.ranges import length, to_ranges
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 from tuchanka.trials.campaign.evidence import ask_primary
 
 RATE = 5.0

@@ -6,8 +6,9 @@ from types import MappingProxyType
 from tuchanka.measure.analysis.checks.catalogue import EXAMINERS
 from tuchanka.postgres.config import standbys_in_order
 from tuchanka.postgres.effective import Guarantee, given_up
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.traits import NAMES, traits_of
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster
 from tuchanka.trials.faults.fault import Fault
 
 NONE: Mapping[str, str] = MappingProxyType({})

@@ -14,8 +14,9 @@ from tuchanka.measure.transactions.work import Wanted
 from tuchanka.postgres.proxy_access import find_own_endpoint
 from tuchanka.services.heartbeat import PASSWORD
 from tuchanka.topology.endpoint import list_nodes
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import find_client_address
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster
 from tuchanka.trials.campaign.history import History
 
 BEGIN_S = 60.0

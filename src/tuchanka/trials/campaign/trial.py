@@ -42,8 +42,9 @@ from tuchanka.measure.load.config import Load
 from tuchanka.measure.load.habits import draw_mix
 from tuchanka.measure.transactions.work import Wanted
 from tuchanka.services import registry
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.prediction import Prediction
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster
 from tuchanka.trials.campaign.application import TrialApplication
 from tuchanka.trials.campaign.clocks import carried, sample
 from tuchanka.trials.campaign.consumer import capture_changes

@@ -2,7 +2,8 @@
 
 from collections.abc import Collection
 
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 from tuchanka.trials.faults.fault import Target
 
 # For ``Fault.unfit``: why it can't be tried, empty where it can

@@ -9,9 +9,10 @@ from tuchanka.base.errors import UnknownName
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.machines.base import Machine, Node
 from tuchanka.measure.events.kinds import Event
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.prediction import Reaction
 from tuchanka.topology.traits import StackName
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster
 
 Family = Literal[
     "power",

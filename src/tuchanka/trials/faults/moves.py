@@ -23,7 +23,8 @@ from tuchanka.manage.operations import move as moving
 from tuchanka.manage.operations.switchover import switch_over
 from tuchanka.measure.events.kinds import DatabaseMoved
 from tuchanka.node.postgres.psql import psql
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 from tuchanka.trials.faults.conditions import survives
 from tuchanka.trials.faults.fault import Fault, HealRank, Target
 from tuchanka.trials.faults.marks import has_mark, mark, unmark

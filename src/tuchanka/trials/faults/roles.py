@@ -6,7 +6,8 @@ from tuchanka.base.waiting import wait_until
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.unknowns import ANSWER_S
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 
 async def read_known_roles(deployment: Deployment, cluster: Cluster, instance: Instance) -> Mapping[str, str]:

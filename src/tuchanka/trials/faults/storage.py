@@ -8,7 +8,7 @@ from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together, wait_until
 from tuchanka.machines.base import DiskFaults, DiskHang, Machine, Power
 from tuchanka.node.postgres.psql import psql
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 from tuchanka.trials.faults.conditions import survives
 from tuchanka.trials.faults.etcd import DATA_LOST, DISK_SLOW
 from tuchanka.trials.faults.fault import Apply, Fault, HealRank, Target

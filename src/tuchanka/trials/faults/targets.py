@@ -7,7 +7,8 @@ from typing import Literal
 from tuchanka.base.errors import DeploymentError, InputError, UnknownName
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.services import registry
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster, Topology
 from tuchanka.trials.faults.fault import Fault, Scope, Target
 
 ROLES = ("primary", "standby", "random")

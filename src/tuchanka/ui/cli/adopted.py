@@ -11,7 +11,8 @@ from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 
 if TYPE_CHECKING:
-    from tuchanka.topology.types import Instance, Topology
+    from tuchanka.topology.instance import Instance
+    from tuchanka.topology.types import Topology
 
 
 def load_server_topology(context: typer.Context) -> Topology | None:

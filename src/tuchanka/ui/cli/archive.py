@@ -28,7 +28,8 @@ from tuchanka.node.archive.paths import Repository
 from tuchanka.node.archive.restore import Recovered
 from tuchanka.node.archive.status import ArchiveStatus
 from tuchanka.node.archive.target import RecoveryPoint, Target, make_target
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 from tuchanka.ui.cli.context import call_of, tell
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json, sure

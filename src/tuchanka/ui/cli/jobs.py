@@ -17,7 +17,8 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.postgres.jobs import JobStatus
 from tuchanka.postgres.jobs import jobs as look
 from tuchanka.services.extensions import CRON
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 from tuchanka.ui.cli.context import call_of, tell
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json

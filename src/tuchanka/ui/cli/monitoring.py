@@ -26,7 +26,8 @@ from tuchanka.node.postgres.psql import NOT_CONNECTED
 from tuchanka.postgres.jobs import jobs, stuck
 from tuchanka.services.extensions import CRON
 from tuchanka.services.zabbix.service import template
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 from tuchanka.ui.cli.context import Clusters, call_of
 from tuchanka.ui.cli.options import settings, worded
 from tuchanka.ui.cli.output import show, show_json

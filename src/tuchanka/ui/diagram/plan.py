@@ -3,8 +3,9 @@
 from collections.abc import Sequence
 
 from tuchanka.node.links.settings import NETWORKS, LinkState
+from tuchanka.topology.instance import NO_VIP, Instance
 from tuchanka.topology.links import find_second_address, list_addresses
-from tuchanka.topology.types import NO_VIP, AnyMachine, Cluster, Instance, Node, Topology
+from tuchanka.topology.types import AnyMachine, Cluster, Node, Topology
 from tuchanka.ui.diagram.model import (
     CopyBox,
     DeviceTag,

@@ -17,7 +17,7 @@ from tuchanka.node.postgres.work_unit import stop_work, wait_for_work
 from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.stacks.common.instance import IS_EMPTY, refuse_data, refuse_files
 from tuchanka.stacks.common.replication_tls import secure_replication
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 # A bare server has no pg_controldata.
 READ_CONTROL = f'! {IS_EMPTY} || exit 0; echo; od -An -v -tx1 -N{CONTROL_BYTES} "$1/{CONTROL_FILE}" || true'

@@ -16,7 +16,8 @@ from tuchanka.manage.install.package import stage_package
 from tuchanka.manage.install.renewal import NEW
 from tuchanka.node.postgres.psql import psql
 from tuchanka.services.node_package import LAUNCHER, LINK, render_package
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Topology
 
 ACTIVATE_S = 120.0
 RELOAD_UNITS = "systemctl daemon-reload"

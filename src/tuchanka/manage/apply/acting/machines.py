@@ -38,9 +38,10 @@ from tuchanka.services.node_package import HOME as PROGRAMS_HOME
 from tuchanka.services.node_package import LINK, render_package
 from tuchanka.services.proxy.service import PROXY_PATHS, RELOAD
 from tuchanka.topology.endpoint import list_proxied, list_proxy_hosts
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import find_second_address, list_rewired
 from tuchanka.topology.network import PROXY
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.types import Cluster, Topology
 
 GIVEN_UP_S = 120
 """A node that has just died is a member until it is fenced."""

@@ -22,7 +22,8 @@ from tuchanka.manage.apply.transition import READY_S, SEE_STATUS
 from tuchanka.node.postgres.controldata import least_settings
 from tuchanka.node.postgres.psql import psql, skip_to_json
 from tuchanka.postgres import readiness
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 RUNNING = readiness.together(
     {"limits": readiness.OF_SERVER["settings"], "replayed": "coalesce(pg_last_wal_replay_lsn() - '0/0', 0)"}

@@ -39,8 +39,9 @@ from tuchanka.manage.apply.steps.servers import (
     RestartStandby,
     SwitchOver,
 )
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import list_rewired
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.types import Cluster, Topology
 
 
 def plan_existing_clusters(change: TopologyChange, files: Files) -> Iterator[Step]:

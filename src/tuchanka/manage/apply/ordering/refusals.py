@@ -15,7 +15,8 @@ from tuchanka.manage.apply.planning.replacement import Replacement
 from tuchanka.manage.apply.planning.scope import collect_standby_vips, find_refused_keys
 from tuchanka.manage.apply.planning.server import AT_LEAST
 from tuchanka.manage.apply.planning.wanted import PROGRAMS, find_impact
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster, Topology
 
 UPDATE_FIRST = "run 'tuchanka apply --take-over' with the unchanged topology first"
 

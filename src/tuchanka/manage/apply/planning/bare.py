@@ -35,6 +35,7 @@ from tuchanka.services.observer import has_observer
 from tuchanka.stacks.common.port_claims import PortClaim, claims_command, read_claims
 from tuchanka.topology.endpoint import find_local_address
 from tuchanka.topology.inheritance import locate_own_configs
+from tuchanka.topology.instance import Vip
 from tuchanka.topology.links import (
     find_client_address,
     find_client_subnet,
@@ -43,7 +44,7 @@ from tuchanka.topology.links import (
     list_addresses,
     list_rewired,
 )
-from tuchanka.topology.types import Topology, Vip
+from tuchanka.topology.types import Topology
 
 LOOK_S, KNOCK_S, TRIAL_S = 60, 10, 180
 # One corosync-qnetd serves the clusters of several deployments.

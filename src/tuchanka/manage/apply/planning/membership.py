@@ -10,9 +10,10 @@ from dataclasses import dataclass, replace
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.configuration import Part, configuration_of
 from tuchanka.topology.failover import Fencing
+from tuchanka.topology.instance import NO_VIP, Instance
 from tuchanka.topology.links import has_two_networks
 from tuchanka.topology.network import Proxy
-from tuchanka.topology.types import NO_VIP, Cluster, Instance, Topology
+from tuchanka.topology.types import Cluster, Topology
 
 Copy = tuple[Instance, str]
 """An instance, and a node of it."""

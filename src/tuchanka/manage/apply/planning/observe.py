@@ -15,7 +15,7 @@ from tuchanka.manage.apply.planning.server import QUERY, SYSTEM, Server, read_se
 from tuchanka.manage.apply.planning.wanted import PROGRAMS, Wanted
 from tuchanka.migrations.servers.old_files import OLD_BUNDLES
 from tuchanka.node.postgres.psql import as_owner, command
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 LOOK_S, SQL_S = 20, 6
 REMOVABLE = "|".join((*PROGRAMS, "/etc/systemd/system/"))

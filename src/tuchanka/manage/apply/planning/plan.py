@@ -40,7 +40,8 @@ from tuchanka.migrations.servers.migration import Migration
 from tuchanka.migrations.servers.r02_shared_record import infer_shared_record
 from tuchanka.services import registry
 from tuchanka.topology.differ import differences
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster, Topology
 
 
 async def plan_deployment(deployment: Lab | Servers, topology: Topology) -> Plan:

@@ -7,7 +7,8 @@ from tuchanka.manage.apply.planning.membership import map_instances
 from tuchanka.manage.apply.planning.model import Difference
 from tuchanka.postgres.proxy_access import BREACH_HINT, find_proxy_rules
 from tuchanka.topology.endpoint import list_proxy_ports
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Topology
 
 
 def refuse_new_breaches(applied: Topology, desired: Topology, uncreated: Collection[str]) -> None:

@@ -11,7 +11,8 @@ from dataclasses import dataclass, replace
 from tuchanka.base.errors import DeploymentError
 from tuchanka.manage.apply.planning.membership import find_member_changes, list_cluster_versions
 from tuchanka.topology.differ import find_key_changes
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster, Topology
 
 ACCOMPANYING_KEYS = (
     r"(sites|ssh|clusters\.{cluster}\.(nodes|fencing\.devices|instances\.[^.]+\.(home|nodes|proxy\.\w+)))\b"

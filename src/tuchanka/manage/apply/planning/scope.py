@@ -9,9 +9,10 @@ from tuchanka.services import registry
 from tuchanka.topology.differ import KeyChange, find_key_changes
 from tuchanka.topology.endpoint import list_proxied
 from tuchanka.topology.fixed_keys import IN_A_LAB, find_reason
+from tuchanka.topology.instance import Vip
 from tuchanka.topology.links import collect_second_addresses, list_client_subnets, list_rewired
 from tuchanka.topology.services import NEW_ARCHIVE
-from tuchanka.topology.types import OWN_VERSION, Topology, Vip
+from tuchanka.topology.types import OWN_VERSION, Topology
 
 ANEW = "create a new cluster with this setting, and copy the data with 'tuchanka move' or pg_dump"
 KNOW_THE_NODES = frozenset({"kdc", "zabbix"})

@@ -11,7 +11,7 @@ from tuchanka.machines.providers.machine import as_tar
 from tuchanka.manage.apply.planning.wanted import SERVER_FILES
 from tuchanka.node.postgres.complaints import last_complaint
 from tuchanka.node.postgres.trial_start import TRIAL_SERVER, read_glance
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 TRIAL_S = 120.0
 TRIAL = TRIAL_SERVER + Path(__file__).with_name("trial.sh").read_text(encoding="utf-8")

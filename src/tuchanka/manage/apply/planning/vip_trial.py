@@ -7,8 +7,9 @@ from pathlib import Path
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.waiting import apart, paced, together
 from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.topology.instance import Instance, Vip
 from tuchanka.topology.links import find_client_address
-from tuchanka.topology.types import Cluster, Instance, Topology, Vip
+from tuchanka.topology.types import Cluster, Topology
 
 HOLD, REACH = (Path(__file__).with_name(f"{verb}_vip.pl").read_text(encoding="utf-8") for verb in ("hold", "reach"))
 REACH_S, HOLD_S = 10, 30

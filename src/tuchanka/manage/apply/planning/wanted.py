@@ -20,7 +20,8 @@ from tuchanka.services.proxy import service as proxy
 from tuchanka.services.zabbix.monitored import MONITORED
 from tuchanka.stacks.common import daemons, slot_guard
 from tuchanka.stacks.common.storage import is_storage_file
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Topology
 from tuchanka.topology.values import SECRET_NAME
 
 SERVER_FILES = ("postgresql.conf", "pg_hba.conf", "pg_ident.conf")

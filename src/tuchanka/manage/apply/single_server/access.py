@@ -13,7 +13,7 @@ from tuchanka.services.base import unless_there
 from tuchanka.services.node_package import read_node_file
 from tuchanka.services.scram import verifier
 from tuchanka.stacks.common.own_objects import OWN_SESSION
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 
 HOLD_WAL = Path(__file__).with_name("hold_wal.sh").read_text(encoding="utf-8")
 RELAY = read_node_file("relay.py")

@@ -21,7 +21,8 @@ from tuchanka.postgres.standalone import has_former_certificate
 from tuchanka.postgres.tls import listens_everywhere
 from tuchanka.stacks.common.own_objects import list_own_roles
 from tuchanka.topology.inheritance import list_own_settings, split_list
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Topology
 
 EVERYWHERE = frozenset({"*", "0.0.0.0"})  # noqa: S104 - compared, not opened
 AWAITED_SLOTS = "synchronized_standby_slots"

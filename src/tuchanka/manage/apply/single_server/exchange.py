@@ -15,8 +15,8 @@ from tuchanka.machines.systems import system_of
 from tuchanka.machines.unattended import run_to_its_end
 from tuchanka.node.postgres.long_work import SERVER_STILL_S, Meter
 from tuchanka.node.postgres.pg_ctl import AS_SERVER
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.single_server import Inheritance
-from tuchanka.topology.types import Instance
 
 SCRIPT = Path(__file__).with_name("exchange.sh").read_text(encoding="utf-8")
 SUFFIX = ".before-cluster"

@@ -36,8 +36,9 @@ from tuchanka.postgres.logical_slots import list_guard_state
 from tuchanka.postgres.single_server import MARK
 from tuchanka.stacks.common import slot_guard
 from tuchanka.stacks.common.own_objects import OWN_SESSION, list_own_roles
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.single_server import Inheritance
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster
 
 CLAIMED = ("create",)
 """The stages of a server on which nothing is installed."""

@@ -25,8 +25,9 @@ from tuchanka.postgres.standalone import has_former_certificate
 from tuchanka.stacks.common.own_objects import create_own_objects
 from tuchanka.stacks.common.replication_tls import trust_new_instance
 from tuchanka.topology.inheritance import list_own_settings
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.single_server import Inheritance
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster
 
 
 async def hand_over(deployment: Deployment, instance: Instance, progress: Progress) -> None:

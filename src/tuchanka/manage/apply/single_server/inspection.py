@@ -24,8 +24,9 @@ from tuchanka.manage.apply.single_server.standbys import has_replica, is_copy_be
 from tuchanka.node.postgres.long_work import run_long
 from tuchanka.postgres.single_server import SingleServer, find_ports, read_single_server
 from tuchanka.topology.inheritance import FOR_REWIND
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.single_server import Inheritance, NodeReplica
-from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.types import Topology
 
 LOOK_S = 60.0
 

@@ -13,8 +13,8 @@ from tuchanka.postgres.single_server import CERTIFICATE_FILES, SingleServer, lis
 from tuchanka.postgres.sizing import SLOT_BOUND, UNSIZED
 from tuchanka.postgres.standalone import has_former_certificate
 from tuchanka.topology.inheritance import FOR_REWIND, OF_ARCHIVE, list_own_settings
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.single_server import Inheritance
-from tuchanka.topology.types import Instance
 from tuchanka.topology.values import controlled
 
 OF_APPLICATIONS = OF_ARCHIVE | {"client_min_messages", "log_timezone", "search_path", "timezone"}

@@ -21,8 +21,8 @@ from tuchanka.node.postgres.replicator import refusal, tls_options
 from tuchanka.node.postgres.work_unit import wait_for_work
 from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.stacks.common.instance import refuse_data
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.single_server import Inheritance
-from tuchanka.topology.types import Instance
 
 STILL_S = 60.0
 # Arguments: postgresql.auto.conf, the pattern of the parameters that leave it, and the line that it gets.

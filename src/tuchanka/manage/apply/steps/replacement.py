@@ -31,7 +31,8 @@ from tuchanka.manage.operations.switchover import switch_over
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.psql import psql
 from tuchanka.stacks.common.replication_tls import secure_replication
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster, Topology
 
 
 @dataclass(frozen=True)

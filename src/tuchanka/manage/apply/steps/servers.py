@@ -26,7 +26,8 @@ from tuchanka.node.postgres.controldata import lsn
 from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.stacks.common.replication_tls import secure_replication
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster, Topology
 
 
 @dataclass(frozen=True)

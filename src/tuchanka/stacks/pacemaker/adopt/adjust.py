@@ -41,7 +41,8 @@ from tuchanka.stacks.pacemaker.reader import WITHOUT_SECRETS
 from tuchanka.stacks.pacemaker.render import helpers
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster, Topology
 
 OF_POSTGRES = ("wal_receiver_timeout", "wal_retrieve_retry_interval", "wal_sender_timeout")
 READ_TIMEOUTS = f"""select name, case name when 'wal_sender_timeout' then {SERVER_TIMEOUT_MS}::text else reset_val end

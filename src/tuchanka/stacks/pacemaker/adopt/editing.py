@@ -22,8 +22,9 @@ from tuchanka.stacks.pacemaker.render.pcs import SILENT_SLACK_S
 from tuchanka.stacks.pacemaker.timing.rules import least_fencing_ms
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.topology.failover import ALL
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.machines import UNMEASURED_FACTOR
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster
 
 WAIT = "stonith_watchdog_timeout_ms"
 FIXED = ("watchdog_s", "sbd_servant_s", "device_timeout_s", "device_monitor_s")

@@ -21,7 +21,8 @@ from tuchanka.stacks.pacemaker.observe import nodes
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate import control, switchover
 from tuchanka.stacks.pacemaker.stack import Pacemaker
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 
 async def _with_followers(deployment: Deployment, cluster: Cluster, state: PacemakerState) -> PacemakerState:

@@ -3,7 +3,8 @@
 from dataclasses import dataclass
 
 from tuchanka.machines.base import Node
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 BAN_LIFETIME = "PT10M"
 """After this time Pacemaker ignores a ban of the promoted role that a killed command has left."""

@@ -25,8 +25,9 @@ from tuchanka.stacks.common import readiness
 from tuchanka.stacks.common.readiness import places, read_places
 from tuchanka.stacks.pacemaker.observe.state import Constraint, PacemakerCopy
 from tuchanka.topology.found import FoundInstance
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import has_two_networks
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster
 
 COROSYNC = "/etc/corosync/corosync.conf"
 LAST_RECORDS = "/var/lib/tuchanka/last-record"

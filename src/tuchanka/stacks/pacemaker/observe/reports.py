@@ -35,7 +35,8 @@ from tuchanka.stacks.pacemaker.observe.pairs import KeeperReport, judge_pair, re
 from tuchanka.stacks.pacemaker.observe.readiness import Inspected, findings, read_constraints, read_inspected
 from tuchanka.stacks.pacemaker.observe.state import Constraint, PacemakerCopy, PacemakerNode, PacemakerState
 from tuchanka.topology.failover import FencingDevice
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 ROLES = {"Promoted": "primary", "Unpromoted": "standby", "Master": "primary", "Slave": "standby"}
 CONNECTED = re.compile(r"^State:\s+Connected$", re.MULTILINE)

@@ -38,10 +38,11 @@ from tuchanka.stacks.pacemaker.render.files import COROSYNC_KEY
 from tuchanka.stacks.pacemaker.render.helpers import FOLDER
 from tuchanka.stacks.pacemaker.render.role_checks import list_checked
 from tuchanka.topology.endpoint import list_callers
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import has_two_networks
 from tuchanka.topology.network import ROLE_CHECK_OFFSET
 from tuchanka.topology.remarks import instance_key
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.types import Cluster, Topology
 
 RELOAD = "corosync-cfgtool -R"
 QDEVICE, QNETD = "corosync-qdevice", "corosync-qnetd"

@@ -9,7 +9,8 @@ from tuchanka.cluster.logical_slots import wait_for_node_slots
 from tuchanka.stacks.common.server_progress import watch_servers
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate import control, switchover
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 RESTART_S = 120
 """Without progress of a server."""

@@ -10,7 +10,8 @@ from tuchanka.machines.base import Node
 from tuchanka.node.crm import CIB
 from tuchanka.stacks.pacemaker.operate.control import find_contact
 from tuchanka.stacks.pacemaker.render.pairs import RESTART_KEEPERS
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 SETTLE_S = 90
 AGENT = "/usr/lib/ocf/resource.d/heartbeat/IPaddr2"

@@ -30,7 +30,8 @@ from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.readiness import NEVER_BACK
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 
 def choose_standby(state: PacemakerState, instance: Instance, to: str | None = None) -> Switch:

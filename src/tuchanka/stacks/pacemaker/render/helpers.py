@@ -12,7 +12,8 @@ from tuchanka.base.files import File
 from tuchanka.base.instance_paths import RUN_SERVER
 from tuchanka.topology.endpoint import can_follow_vip
 from tuchanka.topology.failover import Helpers
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 OCF_ROOT = "/usr/lib/ocf"
 FOLDER = f"{OCF_ROOT}/resource.d/tuchanka"

@@ -19,7 +19,8 @@ from tuchanka.services.node_package import read_node_file, render_program, rende
 from tuchanka.stacks.pacemaker.render.fencing import COMMIT_AGENT
 from tuchanka.stacks.pacemaker.render.helpers import FOLDER, SBIN, UNITS, text
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 UNIT = "pair-keeper@.service"
 DROP_IN = f"{UNITS}/pacemaker.service.d/pairs.conf"

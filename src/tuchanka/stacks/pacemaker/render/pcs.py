@@ -19,8 +19,9 @@ from tuchanka.stacks.pacemaker.render.helpers import Settings, name_agent, rende
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.topology.endpoint import can_follow_vip
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import find_client_subnet, has_two_networks
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.types import Cluster, Topology
 
 # A walreceiver that works ends by itself after wal_receiver_timeout without a word from the primary.
 SILENT_SLACK_S = 3

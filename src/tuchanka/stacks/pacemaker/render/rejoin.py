@@ -4,7 +4,8 @@ from tuchanka.base.files import File
 from tuchanka.node.common.files import ALLOW, FORBID, KEPT, ON_BOOT, OWN_STOP, RUNTIME, TIMER, UNIT
 from tuchanka.services.node_package import render_program
 from tuchanka.stacks.pacemaker.render.helpers import UNITS
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 PROGRAM = "/usr/lib/tuchanka/rejoin"
 SERVICE = """\

@@ -6,9 +6,10 @@ from tuchanka.base.files import File
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY
 from tuchanka.services.node_package import read_node_file, render_program, render_restart
 from tuchanka.stacks.pacemaker.render.helpers import UNITS
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import has_two_networks
 from tuchanka.topology.network import ROLE_CHECK_OFFSET
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster
 
 PROGRAM, SETTINGS = "/usr/lib/tuchanka/role-check", "/etc/tuchanka/role-check"
 UNIT = "role-check@.service"

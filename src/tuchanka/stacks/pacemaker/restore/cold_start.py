@@ -27,7 +27,8 @@ from tuchanka.stacks.pacemaker.observe.readiness import DAMAGE_NOTE, LAST_RECORD
 from tuchanka.stacks.pacemaker.operate.control import end_wait, start_node, stop_node, stop_units
 from tuchanka.stacks.pacemaker.render.files import services
 from tuchanka.stacks.pacemaker.restore.bans import LIFT_ALL
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 CopyName = tuple[str, str]
 """An instance and a node."""

@@ -20,7 +20,8 @@ from tuchanka.stacks.pacemaker.render.files import noticed_ms
 from tuchanka.stacks.pacemaker.restore import bans, bring_up, cold_start, one_instance, repair
 from tuchanka.stacks.pacemaker.restore.needs import awaits_scores, has_primaries, need_of, refuse_forbidden
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 # A failover that is under way has ended by then, unless the timeouts are long.
 FAILOVER_S = 30.0

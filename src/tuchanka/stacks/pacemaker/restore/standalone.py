@@ -26,8 +26,9 @@ from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.operate.control import stop_node
 from tuchanka.stacks.pacemaker.render.files import node_settings
 from tuchanka.stacks.pacemaker.restore.needs import has_primaries
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import find_client_address
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster
 
 READY_S = 60.0
 SETTINGS = (

@@ -16,7 +16,8 @@ from tuchanka.stacks.patroni.names import InstanceNames
 from tuchanka.stacks.patroni.operate import patronictl
 from tuchanka.stacks.patroni.reader import read_settings
 from tuchanka.stacks.patroni.settings import KEYS, WATCHDOG_S, Settings, settings_of
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster, Topology
 
 HALF_OF_THE_LEASE = -1
 """With this ``safety_margin`` the watchdog's timeout follows ``ttl``."""

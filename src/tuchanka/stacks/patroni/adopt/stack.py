@@ -22,7 +22,8 @@ from tuchanka.stacks.patroni.names import STANDBY_DROP_IN, InstanceNames, instan
 from tuchanka.stacks.patroni.settings import settings_of
 from tuchanka.stacks.patroni.stack import Patroni
 from tuchanka.stacks.patroni.state import PatroniCopy, PatroniState
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 
 REWIND_LOOPS = 3
 """A Patroni that can rewind a copy has begun within so many of its loops."""

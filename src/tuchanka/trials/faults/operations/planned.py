@@ -17,7 +17,8 @@ from tuchanka.manage.operations import restart as restarts
 from tuchanka.manage.operations import restore, standby, switchover, up
 from tuchanka.manage.operations import update as updates
 from tuchanka.manage.procedure.record import end_change
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 from tuchanka.trials.faults.conditions import needs_standby, survives
 from tuchanka.trials.faults.fault import Fault, HealRank, Spot, Target
 from tuchanka.trials.faults.marks import has_mark, mark, unmark

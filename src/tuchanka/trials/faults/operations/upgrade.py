@@ -8,7 +8,8 @@ from tuchanka.manage.moves import record
 from tuchanka.manage.operations import move as moving
 from tuchanka.manage.operations.upgrade import UpgradeRequest, upgrade_online
 from tuchanka.manage.upgrade.new_version import with_instance
-from tuchanka.topology.types import OWN_VERSION, Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import OWN_VERSION, Cluster
 from tuchanka.trials.faults.fault import Fault, HealRank, Target
 from tuchanka.trials.faults.marks import has_mark, mark, unmark
 from tuchanka.trials.faults.moves import record_move

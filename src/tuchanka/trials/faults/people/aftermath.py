@@ -13,7 +13,8 @@ from tuchanka.machines.base import Power, make_ready
 from tuchanka.manage.operations.restore import RestoreRequest, plan_restore, restore_copies
 from tuchanka.measure.events.kinds import RestoreStarted
 from tuchanka.node.common.files import FORBID
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster
 from tuchanka.trials.faults.conditions import needs_standby, survives
 from tuchanka.trials.faults.fault import Fault, HealRank, Target, waits_for_healing
 from tuchanka.trials.faults.marks import has_mark, mark, unmark

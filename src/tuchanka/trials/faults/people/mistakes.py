@@ -21,8 +21,9 @@ from tuchanka.manage.operations.up import bring_up
 from tuchanka.measure.events.kinds import RestoreStarted
 from tuchanka.node.pair.settings import PairFiles
 from tuchanka.node.postgres.psql import AS_POSTGRES
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.traits import StackName
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster
 from tuchanka.trials.faults.conditions import needs_standby, survives
 from tuchanka.trials.faults.fault import Apply, Fault, Heal, HealRank, Target, comes_back, waits_for_healing
 from tuchanka.trials.faults.inside import text_of

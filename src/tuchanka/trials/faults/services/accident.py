@@ -14,7 +14,7 @@ from tuchanka.manage.operations import archive
 from tuchanka.measure.events.kinds import PointRestored
 from tuchanka.node.archive.aside import Aside
 from tuchanka.node.archive.target import Target as PointInTime
-from tuchanka.topology.types import Instance
+from tuchanka.topology.instance import Instance
 from tuchanka.trials.faults.conditions import needs_standby
 from tuchanka.trials.faults.fault import Fault, HealRank, Target
 from tuchanka.trials.faults.marks import has_mark, mark, unmark

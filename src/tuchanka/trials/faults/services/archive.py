@@ -17,7 +17,8 @@ from tuchanka.manage.operations.recovery import plan_total_loss, recover_from_ar
 from tuchanka.measure.events.kinds import CopiesLost, RestoreStarted
 from tuchanka.node.archive.contents import info
 from tuchanka.node.archive.pgbackrest import Unavailable
-from tuchanka.topology.types import STORE, Instance
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import STORE
 from tuchanka.trials.faults.conditions import needs_standby, survives
 from tuchanka.trials.faults.fault import Fault, HealRank, Target, waits_for_healing
 from tuchanka.trials.faults.inside import run_inside
