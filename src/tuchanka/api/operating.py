@@ -37,16 +37,13 @@ def run_planned_work[T](call: Call, work: Callable[[Progress], Coroutine[Any, An
     """Run work that moves a primary, and return its result; repeat it once a failover slot's loss is confirmed."""
     accepted: frozenset[tuple[str, str]] = frozenset()
     while True:
-        before = MAY_BE_LOST.set(accepted)
         try:
-            with call.frontend.show_progress() as progress:
+            with MAY_BE_LOST.set(accepted), call.frontend.show_progress() as progress:
                 return run(work(progress))
         except SlotLossNotConfirmed as loss:
             call.frontend.confirm(loss.action)
             call.frontend.warn(f"this will {loss.action}")
             accepted |= loss.slots
-        finally:
-            MAY_BE_LOST.reset(before)
 
 
 def switch_primary(
