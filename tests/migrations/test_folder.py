@@ -3,6 +3,8 @@
 import asyncio
 import itertools
 import json
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -21,8 +23,7 @@ from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.deployment.shared_state import find_last_copy
 from tuchanka.cluster.state_store import record
 from tuchanka.cluster.state_store.journal import JOURNAL, Journal
-from tuchanka.cluster.state_store.marker import FORMAT
-from tuchanka.cluster.state_store.record import TextRecord, list_records
+from tuchanka.cluster.state_store.record import FORMAT, TextRecord, list_records
 from tuchanka.manage.apply.changes import read_changes, read_retired_machines, read_unfinished_topologies
 from tuchanka.migrations import folder as migration
 from tuchanka.migrations import topology as topology_migration
@@ -57,6 +58,15 @@ def test_a_folder_reads_the_same_before_and_after_its_migration_is_stored(tmp_pa
     migration.store_migration(tmp_path)
     assert migration.preview_migration(tmp_path) == {}
     assert read_everything(folder) == previewed
+
+
+def test_a_program_that_imports_only_the_store_reads_migrated_records(tmp_path: Path):
+    script = (
+        "import pathlib, tuchanka.cluster.state_store.marker as marker; "
+        "print(marker.MARKER.read(pathlib.Path()).format)"
+    )
+    folder = unpack_stored(RELEASED, "lab", tmp_path)
+    assert subprocess.check_output([sys.executable, "-c", script], cwd=folder, text=True) == f"{FORMAT}\n"
 
 
 @pytest.mark.parametrize(("commit", "kind"), ALL)

@@ -26,8 +26,7 @@ from tuchanka.cluster.state_store.journal import (
     read_entry,
     read_journal,
 )
-from tuchanka.cluster.state_store.marker import RAW_MARKER
-from tuchanka.cluster.state_store.record import TextRecord
+from tuchanka.cluster.state_store.record import RAW_MARKER, TextRecord
 from tuchanka.manage.apply import changes, pending
 from tuchanka.manage.moves import record as moves
 from tuchanka.migrations.folder import store_migration

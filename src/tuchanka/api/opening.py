@@ -35,7 +35,6 @@ from tuchanka.cluster.deployment.shared_state import fetch_state, node_names, re
 from tuchanka.cluster.flushing import flush_changes
 from tuchanka.cluster.rejoin import pause_rejoin, resume_rejoin
 from tuchanka.cluster.state_store.journal import read_journal, tolerate_failures
-from tuchanka.cluster.state_store.record import use_migrator
 from tuchanka.machines import logbook
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.machine import track_machines
@@ -43,13 +42,13 @@ from tuchanka.manage.install.own_files import missing_files
 from tuchanka.manage.moves import record as moves
 from tuchanka.manage.procedure.owed import collect_owed
 from tuchanka.manage.procedure.record import abandon_changes
-from tuchanka.migrations import folder as folder_migration
 from tuchanka.migrations.local_copy import import_copy_without_id
 from tuchanka.migrations.servers.older_nodes import refuse_older_nodes
 from tuchanka.topology.differ import differences, in_short
 from tuchanka.topology.load import default_text, load, parse, read
 from tuchanka.topology.types import Cluster, Topology
 from tuchanka.topology.values import controlled
+lazy from tuchanka.migrations.folder import store_migration
 
 ADOPTED = frozenset(
     {"status", "mon", "alarms", "metrics", "diagram", "explain", "ready", "measure"}
@@ -82,8 +81,6 @@ PLANNED_WORK = TRIALS | {
 LAB_ACCESS = "access to a lab's machines"
 _CHANGING: dict[str, threading.Lock] = {}
 """By the name of a deployment. The lock on servers excludes other processes only; these exclude other threads."""
-
-use_migrator(folder_migration)
 
 
 # --- The topology
@@ -364,9 +361,9 @@ def lock_servers(call: Call, wanted: Topology | None = None) -> Iterator[Servers
             require_recent_nodes(call, servers)
         if hold.overridden:
             call.frontend.warn(f"{wanted.name}: {hold.overridden}; continuing as requested")
-        outer = HOLD.set(hold)
         try:
             with (
+                HOLD.set(hold),
                 log_causes(servers),
                 _report_changes(call, servers),
                 _pause_rejoin(call, servers),
@@ -374,7 +371,6 @@ def lock_servers(call: Call, wanted: Topology | None = None) -> Iterator[Servers
             ):
                 yield servers
         finally:
-            HOLD.reset(outer)
             with suppress(MachineError, DeadlineExceeded):  # this user's next command then publishes the state
                 asyncio.run(hold.publish())
 
@@ -392,7 +388,7 @@ def lock_lab(call: Call, *, create: bool = False) -> Iterator[Lab]:
     tolerance = tolerate_failures(call.frontend.warn) if call.command in REPAIRS else nullcontext()
     with folder.locked(call.lock_name), tolerance:
         refuse_newer(read_stamp(folder.path), str(folder.path))
-        folder_migration.store_migration(folder.path)  # a lab's daemons read its topology from the file
+        store_migration(folder.path)  # a lab's daemons read its topology from the file
         lab = open_lab(call, create=create)
         asyncio.run(lab.provider.tidy())
         if call.command in PLANNED_WORK:

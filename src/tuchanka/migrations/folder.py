@@ -7,8 +7,8 @@ from pathlib import Path
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.files import find_paths
 from tuchanka.cluster.deployment.revision import REVISION, STAMP, own_stamp
-from tuchanka.cluster.state_store.marker import FORMAT, MARKER, RAW_MARKER
-from tuchanka.cluster.state_store.record import Record, TextRecord, make_damage_error
+from tuchanka.cluster.state_store.marker import MARKER
+from tuchanka.cluster.state_store.record import FORMAT, RAW_MARKER, Record, TextRecord, make_damage_error
 from tuchanka.migrations import old_defaults, open_changes, records, topology
 from tuchanka.migrations.state import State
 

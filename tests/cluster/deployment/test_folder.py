@@ -20,7 +20,7 @@ from tuchanka.cluster.deployment.folder import (
     recall_topology,
     with_version,
 )
-from tuchanka.cluster.state_store.marker import FORMAT
+from tuchanka.cluster.state_store.record import FORMAT
 from tuchanka.machines.providers.nspawn.provider import NspawnProvider
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.load import default_text, load, parse

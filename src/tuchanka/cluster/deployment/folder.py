@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import IO
 
 from tuchanka.base.errors import DeploymentBusy, DeploymentError, InputError
-from tuchanka.cluster.state_store.marker import FORMAT, MARKER, Marker
-from tuchanka.cluster.state_store.record import Record, TextRecord, list_records, make_damage_error
+from tuchanka.cluster.state_store.marker import MARKER, Marker
+from tuchanka.cluster.state_store.record import FORMAT, Record, TextRecord, list_records, make_damage_error
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.paths import PROBE_PREFIX, RUN, LabPaths
 from tuchanka.topology.found import SERVERS

@@ -2,13 +2,10 @@
 
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
 
 from tuchanka.base.errors import DeploymentError
-from tuchanka.cluster.state_store.record import Record
+from tuchanka.cluster.state_store.record import RAW_MARKER, Record
 
-FORMAT = 3
-"""The format of all records together. A change that earlier versions would misread needs a step in ``migrations``."""
 FIRST_PROVIDER = "nspawn"
 
 
@@ -32,8 +29,7 @@ class Marker:
     defaults: int = 2
 
 
-MARKER = Record("lab.json", Marker)
-RAW_MARKER = Record(MARKER.name, dict[str, Any], is_raw=True)
+MARKER = Record(RAW_MARKER.name, Marker)
 
 
 def guess_provider(folder: Path) -> str:

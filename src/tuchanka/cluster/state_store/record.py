@@ -8,6 +8,7 @@ import shutil
 from collections.abc import Hashable, Mapping
 from dataclasses import KW_ONLY, dataclass
 from functools import cache
+from importlib import import_module
 from pathlib import Path, PurePosixPath
 from typing import Any, Generic, Protocol, TypeVar, cast
 
@@ -17,6 +18,8 @@ from tuchanka.base.errors import DeploymentError
 from tuchanka.base.files import find_paths, write_atomically
 
 T = TypeVar("T")
+FORMAT = 3
+"""The format of all records together. A change that earlier versions would misread needs a step in ``migrations``."""
 COPIES = "on.servers"
 """The directory in which an administrator has the local copies of the servers' states."""
 
@@ -31,18 +34,17 @@ class Migrator(Protocol):
         """Write those changes."""
 
 
-_migrator: Migrator | None = None
-
-
-def use_migrator(migrator: Migrator) -> None:
-    """Set the migrator through which this process uses all records; its package can't be imported from here."""
-    global _migrator  # noqa: PLW0603 - no way to a record may bypass the migration
-    _migrator = migrator
+def _load_migrator() -> Migrator:
+    """Return the migrator. Like a stack, it is loaded by its name, because it builds on this package."""
+    return cast("Migrator", import_module("tuchanka.migrations.folder"))
 
 
 def preview_migration(folder: Path) -> Mapping[str, str | None]:
     """Return name → text of each record that reads differently from its file; ``None`` if it reads as absent."""
-    return _migrator.preview_migration(folder) if _migrator else {}
+    marker = RAW_MARKER.read(folder)
+    if marker is None or marker.get("format") == FORMAT:
+        return {}
+    return _load_migrator().preview_migration(folder)
 
 
 def make_damage_error(folder: Path, name: str, what: str = "is damaged") -> DeploymentError:
@@ -97,8 +99,8 @@ class TextRecord:
         return {} if self.is_raw else preview_migration(folder)
 
     def _store_migration(self, folder: Path) -> None:
-        if _migrator and not self.is_raw:
-            _migrator.store_migration(folder)
+        if not self.is_raw:
+            _load_migrator().store_migration(folder)
 
 
 @dataclass(frozen=True)
@@ -136,6 +138,10 @@ class Record(Generic[T]):
     def delete(self, folder: Path) -> None:
         """Remove the file, if it exists."""
         self._file.delete(folder)
+
+
+RAW_MARKER = Record("lab.json", dict[str, Any], is_raw=True)
+"""The folder's marker as it is stored, in any format."""
 
 
 @cache
