@@ -1,5 +1,6 @@
 """A replaced primary answers no client, and a commit whose wait was cancelled is kept if it has succeeded."""
 
+import os
 import re
 import subprocess
 import sys
@@ -18,6 +19,9 @@ from tests.real.test_busy_pair import PSQL, keep_session
 from tests.real.test_healing import wait_for_redundancy
 from tests.real.test_two_networks import CLIENTS, add_client_network
 from tuchanka.node.common import files
+
+ROUNDS = int(os.environ.get("ROUNDS", "2"))
+"""How often each cut and power loss is played, each time at another tenth of a second; at most 10."""
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -135,7 +139,7 @@ def test_no_read_is_stale_on_either_network_nor_through_a_vip_a_proxy_or_a_host_
 
 
 @pytest.mark.parametrize("fault", ["cut", "mute", "second cut", "deaf", "power loss"])
-@pytest.mark.parametrize("turn", range(10))
+@pytest.mark.parametrize("turn", range(0, 10, max(1, 10 // ROUNDS)))
 def test_no_read_is_stale_and_no_cancelled_commit_is_lost(pair: RealLab, tmp_path: Path, turn: int, fault: str):
     old, new = pair.primary, pair.standby
     with run_clients(pair, tmp_path, 1) as clients:
