@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tuchanka.node.archive import pgbackrest
-from tuchanka.node.archive.pgbackrest import NOTHING, Unavailable, parse_info, parse_list, reason
+from tuchanka.node.archive.pgbackrest import NOTHING, Unavailable, complete_files, parse_info, reason
 from tuchanka.node.postgres.wal import Segment
 
 INFO = Path(__file__).with_name("info.json").read_text(encoding="utf-8")
@@ -105,7 +105,7 @@ def test_a_list_has_segments_and_nothing_else():
         "00000002.history",
         "000000010000000000000004.partial-9df8af0d0e8d069f624ba2fcf5d02236715a56e5.zst",
     )
-    found = parse_list(json.dumps({name: {"type": "file"} for name in names}))
+    found = complete_files({name: {"type": "file"} for name in names}, 16 << 20).keys()
     assert found == {Segment(1, 1), Segment(2, 259)}
 
 

@@ -7,7 +7,7 @@ import pytest
 from tests import clock
 from tests.cluster.archive.test_acts import INFO, machine, says
 from tests.postgres.recording import RecordingNode
-from tuchanka.node.archive.pgbackrest import parse_info, parse_list
+from tuchanka.node.archive.pgbackrest import complete_files, parse_info
 from tuchanka.node.archive.tail import find_end, find_open_hole
 from tuchanka.node.postgres.wal import Segment
 
@@ -29,7 +29,7 @@ def test_only_a_narrow_and_recent_hole_is_open(arrivals: dict[int, float], floor
 
 def test_a_temporary_file_is_not_archived():
     names = ("000000010000000000000003-aa.zst", "000000010000000000000004-bb.zst.pgbackrest.tmp")
-    assert parse_list(json.dumps({name: {} for name in names})) == {Segment(1, 3)}
+    assert complete_files({name: {} for name in names}, 16 << 20).keys() == {Segment(1, 3)}
 
 
 @pytest.mark.parametrize(("is_target", "processes", "end"), [(True, "2\n", 6), (True, "", 8), (False, "2\n", 8)])

@@ -102,18 +102,15 @@ async def list_segments(
     """Return the archived WAL segments in these directories; ``size`` is the segment size in bytes."""
     turns = asyncio.Semaphore(LISTINGS_AT_ONCE)
 
-    async def list_one(folder: str) -> frozenset[Segment]:
+    async def list_one(folder: str) -> Iterable[Segment]:
         async with turns:
-            return pgbackrest.parse_list(
-                await ask(machine, pgbackrest.list_command(instance, archive_id, folder)), size
-            )
+            return await list_wal_files(machine, instance, archive_id, folder, size)
 
     return frozenset().union(*await together(*map(list_one, folders)))
 
 
 async def _has_history(machine: Runner, instance: str, found: Info, timeline: int) -> bool:
-    command = pgbackrest.histories_command(instance, found.archive_id)
-    return timeline == 1 or f"{timeline:08X}.history" in await list_folder(machine, command)
+    return timeline == 1 or f"{timeline:08X}.history" in await list_history_files(machine, instance, found)
 
 
 async def read_way(machine: Runner, instance: str, found: Info, timeline: int, timelines: Collection[int]) -> Lineage:
@@ -135,7 +132,7 @@ async def find_reused_timeline(machine: Runner, instance: str, found: Info, way:
     """
     if not way.left or not found.archive_id:
         return 0
-    names = await list_folder(machine, pgbackrest.histories_command(instance, found.archive_id))
+    names = await list_history_files(machine, instance, found)
     timelines = [timeline for timeline in (way.timeline, *way.left) if f"{timeline:08X}.history" in names]
     for timeline in sorted(timelines, reverse=True):
         archived = await read_way(machine, instance, found, timeline, timelines)
@@ -170,17 +167,36 @@ async def push_file(machine: Runner, instance: str, path: str, timeout: float = 
 
 async def find_last_segment(machine: Runner, instance: str, found: Info, timeline: int) -> Segment | None:
     """Return a timeline's last archived segment."""
-    folders = await list_folder(machine, pgbackrest.folders_command(instance, found.archive_id, timeline))
-    for folder in sorted(folders, reverse=True):  # in a file system, the last folder may have no complete file
-        listed = await list_folder(machine, pgbackrest.list_command(instance, found.archive_id, folder))
-        if files := pgbackrest.complete_files(listed, found.segment_bytes):
+    folders = await list_wal_folders(machine, instance, found, timeline)
+    for folder in reversed(folders):  # in a file system, the last folder may have no complete file
+        if files := await list_wal_files(machine, instance, found.archive_id, folder, found.segment_bytes):
             return max(files, key=lambda file: file.number)
     return None
 
 
-async def list_folder(machine: Runner, command: Sequence[str]) -> dict[str, Any]:
-    """Return name → attributes for a directory of the archive."""
-    answer = await ask(machine, command)
+async def list_history_files(machine: Runner, instance: str, found: Info) -> dict[str, Any]:
+    """Return name → attributes for the archive's timeline histories, and for ``CHOICE``."""
+    only = f"--filter=^([0-9A-F]{{8}}\\.history|{pgbackrest.CHOICE})$"
+    return await list_folder(machine, instance, f"archive/{instance}/{found.archive_id}", only)
+
+
+async def list_wal_folders(machine: Runner, instance: str, found: Info, timeline: int) -> list[str]:
+    """Return the sorted names of the directories with a timeline's WAL segments."""
+    only = f"--filter=^{timeline:08X}[0-9A-F]{{8}}$"
+    return sorted(await list_folder(machine, instance, f"archive/{instance}/{found.archive_id}", only))
+
+
+async def list_wal_files(
+    machine: Runner, instance: str, archive_id: str, folder: str, size: int
+) -> dict[Segment, Any]:
+    """Return segment → attributes for the complete files in a WAL directory; a segment has ``size`` bytes."""
+    listed = await list_folder(machine, instance, f"archive/{instance}/{archive_id}/{folder}")
+    return pgbackrest.complete_files(listed, size)
+
+
+async def list_folder(machine: Runner, instance: str, path: str, *options: str) -> dict[str, Any]:
+    """Return name → attributes for a directory of the archive; the ``options`` are those of ``repo-ls``."""
+    answer = await ask(machine, pgbackrest.command(instance, "--output=json", "repo-ls", *options, path))
     try:
         return dict(json.loads(answer))
     except (ValueError, TypeError) as error:

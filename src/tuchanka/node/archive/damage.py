@@ -69,9 +69,7 @@ async def add_damage(machine: Runner, instance: str, found: Info) -> Info:
     """Return the contents with the recorded damage."""
     if not found.exists:
         return found
-    listed = await list_folder(
-        machine, pgbackrest.command(instance, "--output=json", "repo-ls", f"checks/{instance}")
-    )
+    listed = await list_folder(machine, instance, f"checks/{instance}")
     entries = (name for name, entry in listed.items() if name.startswith(PREFIX) and entry.get("size"))
     return mark_backups(found, frozenset(name.removeprefix(PREFIX) for name in entries))
 

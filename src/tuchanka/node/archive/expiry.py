@@ -53,7 +53,7 @@ def can_expire(found: Info, expiry: Expiry, way: Lineage, outcomes: Collection[O
 async def _empty_largest_files(machine: Runner, instance: str, backup: Backup) -> None:
     """Truncate a backup's largest files to free space: pgBackRest 2.55's ``repo-rm`` fails with a repository host."""
     folder = f"backup/{instance}/{backup.label}"
-    listed = await list_folder(machine, pgbackrest.command(instance, "--output=json", "--recurse", "repo-ls", folder))
+    listed = await list_folder(machine, instance, folder, "--recurse")
     sizes = {name: entry["size"] for name, entry in listed.items() if entry.get("size")}
     for name in sorted(sizes, key=sizes.__getitem__)[-MOST_EMPTIED:]:
         await ask(machine, pgbackrest.command(instance, "--raw", "repo-put", f"{folder}/{name}"))

@@ -59,7 +59,7 @@ def parse_outcome(text: str) -> Outcome:
 async def read_outcomes(machine: Runner, instance: str) -> dict[Check, Outcome]:
     """Return the outcomes that the archive has, or raise ``Unavailable``."""
     folder = f"checks/{instance}"
-    names = await list_folder(machine, pgbackrest.command(instance, "--output=json", "repo-ls", folder))
+    names = await list_folder(machine, instance, folder)
     return {
         check: parse_outcome(
             await ask(machine, pgbackrest.command(instance, "--raw", "repo-get", f"{folder}/{check}"))

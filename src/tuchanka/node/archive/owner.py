@@ -78,9 +78,7 @@ async def _list_below(machine: Runner, instance: str, base: str) -> dict[str, St
     def open_path(path: str) -> Runner:
         return use_repository(machine, replace(get_repository(machine), path=path))
 
-    entries = await list_folder(
-        open_path(base), pgbackrest.command(instance, "--output=json", "repo-ls", DEPLOYMENTS)
-    )
+    entries = await list_folder(open_path(base), instance, DEPLOYMENTS)
     archives = {}
     for name in ("", *(name for name, entry in entries.items() if name != "." and entry.get("type") == "path")):
         path = locate_archive(base, name)

@@ -113,18 +113,6 @@ class Info:
 NOTHING = Info(exists=False, archive_id="", newest="", backups=())
 
 
-def histories_command(stanza: str, archive_id: str) -> list[str]:
-    """Return the command that lists the histories of timelines that the archive has, and ``CHOICE``."""
-    only = f"--filter=^([0-9A-F]{{8}}\\.history|{CHOICE})$"
-    return command(stanza, "--output=json", "repo-ls", only, f"archive/{stanza}/{archive_id}")
-
-
-def folders_command(stanza: str, archive_id: str, timeline: int) -> list[str]:
-    """Return the command that lists the folders with a timeline's WAL segments."""
-    only = f"--filter=^{timeline:08X}[0-9A-F]{{8}}$"
-    return command(stanza, "--output=json", "repo-ls", only, f"archive/{stanza}/{archive_id}")
-
-
 def history_command(stanza: str, archive_id: str, timeline: int) -> list[str]:
     """Return the command that shows the history of a timeline."""
     return command(stanza, "--ignore-missing", "repo-get", f"archive/{stanza}/{archive_id}/{timeline:08X}.history")
@@ -191,11 +179,6 @@ def push_command(stanza: str, *path: str) -> list[str]:
     On a repository host it takes another lock than ``archive_command``. Other archives ignore the variable.
     """
     return ["env", f"PGBACKREST_REPO1_HOST_CONFIG={REPOSITORY_CONF}", *command(stanza, "archive-push", *path)]
-
-
-def list_command(stanza: str, archive_id: str, folder: str) -> list[str]:
-    """Return the command that lists the WAL segments whose names begin with the 16 digits ``folder``."""
-    return command(stanza, "--output=json", "repo-ls", f"archive/{stanza}/{archive_id}/{folder}")
 
 
 def parse_info(text: str, repository: str = FIRST.name) -> Info:
@@ -275,12 +258,7 @@ def reason(text: str) -> str:
     return f"{told}: check the node's clock" if re.search(r"not yet valid|has expired", told) else told
 
 
-def parse_list(text: str, segment_bytes: int = SEGMENT_BYTES) -> frozenset[Segment]:
-    """Return the complete WAL segments in the JSON output of ``pgbackrest repo-ls``."""
-    return frozenset(complete_files(json.loads(text), segment_bytes))
-
-
-def complete_files(listed: Mapping[str, Any], segment_bytes: int = SEGMENT_BYTES) -> dict[Segment, Any]:
+def complete_files(listed: Mapping[str, Any], segment_bytes: int) -> dict[Segment, Any]:
     """Return the WAL files of a listing, which are named ``SEGMENT-HASH.COMPRESSION``, with entries and names.
 
     In a file system, a push that is under way or was killed has a temporary file, whose name begins alike.

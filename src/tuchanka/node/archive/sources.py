@@ -77,10 +77,10 @@ class Sources:
         """Return the copies of each segment in a directory of the WAL."""
         copies: dict[Segment, list[StoredSegment]] = {}
         for client, found in self.parts:
-            listed = await contents.list_folder(
-                client, pgbackrest.list_command(self.instance, found.archive_id, folder)
+            files = await contents.list_wal_files(
+                client, self.instance, found.archive_id, folder, found.segment_bytes
             )
-            for segment, entry in pgbackrest.complete_files(listed, found.segment_bytes).items():
+            for segment, entry in files.items():
                 command = pgbackrest.segment_command(self.instance, found.archive_id, entry["name"])
                 stored = StoredSegment(entry["name"], entry.get("time", 0), get_repository(client).redirect(command))
                 copies.setdefault(segment, []).append(stored)

@@ -5,12 +5,12 @@ from dataclasses import dataclass, replace
 from statistics import fmean
 
 from tuchanka.base.runner import Runner
-from tuchanka.node.archive.contents import WrittenLog, find_missing_wal, list_folder, read_written_wal
+from tuchanka.node.archive.contents import WrittenLog, find_missing_wal, list_wal_files, read_written_wal
 from tuchanka.node.archive.damage import read_marked_info
 from tuchanka.node.archive.estimate import Estimate, Retention, estimate_archive
 from tuchanka.node.archive.lineage import since_set_back
 from tuchanka.node.archive.paths import FIRST
-from tuchanka.node.archive.pgbackrest import NOTHING, Backup, Info, Unavailable, complete_files, list_command
+from tuchanka.node.archive.pgbackrest import NOTHING, Backup, Info, Unavailable
 from tuchanka.node.archive.repositories import get_repository
 from tuchanka.node.postgres.wal import Segment, parse_segment, segment_name
 
@@ -151,6 +151,6 @@ async def measure_archive(machine: Runner, instance: str, found: Info, retention
     size = found.segment_bytes
     if (newest := parse_segment(found.newest, size)) is None:
         return None
-    listed = await list_folder(machine, list_command(instance, found.archive_id, found.newest[:16]))
-    stored = [entry.get("size", size) for entry in complete_files(listed, size).values()] or [size]
+    files = await list_wal_files(machine, instance, found.archive_id, found.newest[:16], size)
+    stored = [entry.get("size", size) for entry in files.values()] or [size]
     return estimate_archive(retention, found.backups, (newest.number + 1) * size, fmean(stored) / size, time.time())

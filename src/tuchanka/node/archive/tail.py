@@ -11,8 +11,7 @@ from itertools import pairwise
 from tuchanka.base.errors import DeadlineExceeded
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import wait_until
-from tuchanka.node.archive import pgbackrest
-from tuchanka.node.archive.contents import find_last_segment, list_folder
+from tuchanka.node.archive.contents import find_last_segment, list_wal_files, list_wal_folders
 from tuchanka.node.archive.paths import SETTINGS
 from tuchanka.node.archive.pgbackrest import Info
 from tuchanka.node.postgres.wal import Segment, parse_segment, segment_name
@@ -75,10 +74,10 @@ async def find_end(
 
 async def _list_arrivals(machine: Runner, instance: str, found: Info, timeline: int) -> dict[Segment, float]:
     """Return the last files of a timeline, each with the time when it came."""
-    folders = sorted(await list_folder(machine, pgbackrest.folders_command(instance, found.archive_id, timeline)))
+    folders = await list_wal_folders(machine, instance, found, timeline)
     arrivals = {}
     for folder in folders[-AHEAD_FOLDERS:]:
-        listed = await list_folder(machine, pgbackrest.list_command(instance, found.archive_id, folder))
-        for file, entry in pgbackrest.complete_files(listed, found.segment_bytes).items():
+        files = await list_wal_files(machine, instance, found.archive_id, folder, found.segment_bytes)
+        for file, entry in files.items():
             arrivals[file] = float(entry.get("time", 0))
     return arrivals

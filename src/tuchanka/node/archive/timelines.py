@@ -12,7 +12,7 @@ from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.contents import (
     ask,
     cannot_ask,
-    list_folder,
+    list_history_files,
     must_answer,
     push_file,
     read_small_file,
@@ -79,7 +79,7 @@ async def read_timelines(machine: Runner, instance: str, found: Info) -> Timelin
     """Return the archive's timelines."""
     if not found.archive_id:
         return Timelines(frozenset({1}), 1)
-    names = await list_folder(machine, pgbackrest.histories_command(instance, found.archive_id))
+    names = await list_history_files(machine, instance, found)
     histories = frozenset({1, *(int(name[:8], 16) for name in names if name != CHOICE)})
     written = parse_segment(found.newest)
     show = pgbackrest.choice_command(instance, found.archive_id)
