@@ -56,7 +56,7 @@ def test_only_a_standby_or_no_server_rules_out_a_primary(node: str):
 
 @pytest.fixture(autouse=True)
 def resolve(monkeypatch: pytest.MonkeyPatch) -> AsyncMock:
-    monkeypatch.setattr(disaster, "read_archive", AsyncMock(return_value=(None, Lineage(2, {1: "0/4000028"}))))
+    monkeypatch.setattr(disaster, "read_sound_backups", AsyncMock(return_value=(None, Lineage(2, {1: "0/4000028"}))))
     monkeypatch.setattr(disaster, "resolve_target", resolve := AsyncMock(return_value=POINT))
     return resolve
 

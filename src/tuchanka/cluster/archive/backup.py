@@ -10,11 +10,11 @@ from tuchanka.base.waiting import UNLIMITED_S, wait_until
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.contents import (
-    cannot_ask,
     find_missing_wal,
     must_answer,
     push_file,
     read_written_wal,
+    require_archive,
 )
 from tuchanka.node.archive.damage import add_damage
 from tuchanka.node.archive.owner import refuse_foreign_write
@@ -127,10 +127,8 @@ async def make_backup(
         found = await must_answer(machine, node, instance)
         if found.last_full:
             return found.last_full
-    try:
+    with require_archive(node, instance):
         full = (await add_damage(machine, instance, found)).last_full
-    except pgbackrest.Unavailable as error:
-        raise cannot_ask(node, instance, error) from error
     kind = "full" if full and full.damaged else kind
     name = f"{kind} backup"
     if (running := await find_work(machine, paths, lane=repository.qualify(LANE))) and running.kind != name:
@@ -168,10 +166,8 @@ async def list_skipped_wal(machine: Runner, instance: str, port: int) -> list[st
     first = parse_segment(backup.first, log.segment_bytes) if backup else None
     if first is None:
         return []
-    try:
+    with require_archive(machine.name, instance):
         missing, _ = await find_missing_wal(machine, instance, found.archive_id, log, first)
-    except pgbackrest.Unavailable as error:
-        raise cannot_ask(machine.name, instance, error) from error
     return sorted(present.intersection(segment_name(segment, log.segment_bytes) for segment in missing))
 
 

@@ -12,7 +12,7 @@ from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.archive_ids import make_archive_id, read_archive_ids, write_archive_ids
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node
-from tuchanka.node.archive.contents import cannot_ask, info
+from tuchanka.node.archive.contents import cannot_ask, info, require_archive
 from tuchanka.node.archive.owner import StoredArchive, create_stanza, list_archives
 from tuchanka.node.archive.paths import FIRST, Repository, keeper_unit, locate_archive
 from tuchanka.node.archive.pgbackrest import Unavailable
@@ -104,10 +104,8 @@ async def find_foreign_sources(
 
 
 async def _list_for(deployment: Deployment, instance: Instance) -> list[StoredArchive]:
-    try:
+    with require_archive(instance.home, instance.name):
         return await list_archives(deployment.machine(instance.home), instance.name)
-    except Unavailable as error:
-        raise cannot_ask(instance.home, instance.name, error) from error
 
 
 async def _has_other_data(deployment: Deployment, instance: Instance, archive: StoredArchive) -> bool:

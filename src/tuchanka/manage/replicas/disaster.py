@@ -20,12 +20,12 @@ from tuchanka.manage.replicas.handover import REPLAY_S, wait_for_replay
 from tuchanka.manage.replicas.promotion import commit_detach, finish_detach
 from tuchanka.node.archive import contents
 from tuchanka.node.archive.pgbackrest import Unavailable
+from tuchanka.node.archive.recovery import read_sound_backups
 from tuchanka.node.archive.resolve import resolve_target
 from tuchanka.node.archive.target import LATEST
 from tuchanka.node.postgres.controldata import lsn, parse_controldata
 from tuchanka.node.postgres.long_work import psql_long
 from tuchanka.node.postgres.psql import psql
-from tuchanka.node.replica.delayed import read_archive
 from tuchanka.node.replica.files import SUPERSEDED
 from tuchanka.node.replica.rules import has_left
 from tuchanka.node.replica.server import ReplicaSeen, observe_server, read_control_file
@@ -182,7 +182,7 @@ async def _replay_archived_wal(replica: Runner, kept: KeptInstance, note: Note, 
 
 async def _has_left_archive(replica: Runner, kept: KeptInstance) -> bool:
     """Force a restartpoint, and say whether the replica has replayed past the fork of a newer archived timeline."""
-    _, way = await read_archive(replica, kept.name)
+    _, way = await read_sound_backups(replica, kept.name)
     # Only a restartpoint that finds no new checkpoint writes the replay's position to the control file.
     await psql_long(replica, kept.port, "checkpoint; checkpoint", what=f"the restartpoint of {kept.name}")
     data = parse_controldata(await read_control_file(replica, kept), where=replica.name)

@@ -6,7 +6,8 @@ A function that reads the archive raises ``Unavailable`` if that fails, unless i
 import asyncio
 import json
 import re
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -65,10 +66,8 @@ def probe_command(instance: str) -> list[str]:
 
 async def must_answer(machine: Runner, node: str, instance: str) -> Info:
     """Return ``info``, or raise a ``DeploymentError`` that names the node."""
-    try:
+    with require_archive(node, instance):
         return await info(machine, instance)
-    except Unavailable as error:
-        raise cannot_ask(node, instance, error) from error
 
 
 async def choose_repository(machine: Runner, instance: str) -> tuple[Runner, Info]:
@@ -80,10 +79,17 @@ async def choose_repository(machine: Runner, instance: str) -> tuple[Runner, Inf
 
 async def read_any_repository(machine: Runner, instance: str) -> Info:
     """Return the ``info`` of ``choose_repository``, or raise ``DeploymentError``."""
-    try:
+    with require_archive(machine.name, instance):
         return (await choose_repository(machine, instance))[1]
+
+
+@contextmanager
+def require_archive(node: str, instance: str) -> Iterator[None]:
+    """Raise a ``DeploymentError`` that names the node if the block finds the archive ``Unavailable``."""
+    try:
+        yield
     except Unavailable as error:
-        raise cannot_ask(machine.name, instance, error) from error
+        raise cannot_ask(node, instance, error) from error
 
 
 def cannot_ask(node: str, instance: str, error: Unavailable) -> DeploymentError:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from tuchanka.base.instance_paths import PG_SOCKETS, InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.node.archive import apart, pgbackrest
-from tuchanka.node.archive.contents import ask, cannot_ask
+from tuchanka.node.archive.contents import ask, require_archive
 from tuchanka.node.archive.outage import outlast_outage
 from tuchanka.node.archive.recovery import remember_command, restore_backup
 from tuchanka.node.archive.repositories import use_repository
@@ -69,10 +69,8 @@ class IsolatedCopy:
             return {}
         client, stanza = use_repository(self.machine, self.point.repositories[0]), self.original.instance
         command = [*pgbackrest.info_command(stanza), f"--set={self.point.backup.label}"]
-        try:
+        with require_archive(client.name, stanza):
             shown = await outlast_outage(client, stanza, lambda: ask(client, command), self.note)
-        except pgbackrest.Unavailable as error:
-            raise cannot_ask(client.name, stanza, error) from error
         (backup,) = json.loads(shown)[0]["backup"]
         known = {str(entry["oid"]): str(entry["destination"]) for entry in backup["tablespace"] or ()}
         return {oid: known.get(oid) or target for oid, target in links.items()}

@@ -11,7 +11,7 @@ from tuchanka.base.errors import DeploymentError
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import wait_until
 from tuchanka.node.archive import pgbackrest
-from tuchanka.node.archive.contents import ask, cannot_ask, find_reused_timeline, info, list_folder
+from tuchanka.node.archive.contents import ask, find_reused_timeline, info, list_folder, require_archive
 from tuchanka.node.archive.lineage import Lineage, read_lineage
 from tuchanka.node.archive.paths import CONF, DEPLOYMENTS, Repository, locate_archive
 from tuchanka.node.archive.pgbackrest import NOTHING, Info, Unavailable
@@ -159,8 +159,6 @@ def raise_obstacle(node: str, obstacle: str) -> None:
 
 async def refuse_foreign_write(machine: Runner, instance: str, port: int, version: int, found: Info) -> None:
     """Raise ``DeploymentError`` for what ``find_write_obstacle`` finds, and if the other archives can't be listed."""
-    try:
+    with require_archive(machine.name, instance):
         obstacle = await find_write_obstacle(machine, instance, port, version, found)
-    except Unavailable as error:
-        raise cannot_ask(machine.name, instance, error) from error
     raise_obstacle(machine.name, obstacle)

@@ -12,7 +12,7 @@ from tuchanka.base.errors import CommandFailed, DeploymentError
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.node.archive import pgbackrest
-from tuchanka.node.archive.contents import cannot_ask, choose_repository, info
+from tuchanka.node.archive.contents import cannot_ask, choose_repository, info, require_archive
 from tuchanka.node.archive.damage import LABEL, BackupUnreadable, add_damage, find_culprit, record_damage
 from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.archive.outage import outlast_outage
@@ -188,11 +188,12 @@ async def restore_backup(
 
 
 async def read_sound_backups(machine: Runner, instance: str) -> tuple[Info, Lineage]:
-    """Return a readable repository's contents without its damaged backups, and the cluster's newest lineage."""
-    client, found = await choose_repository(machine, instance)
-    found = await add_damage(client, instance, found)
-    sound = found.without_damaged()
-    return sound if sound.backups else found, await read_chosen_way(client, instance, found)
+    """Return a repository's undamaged contents and the cluster's newest lineage, or raise ``DeploymentError``."""
+    with require_archive(machine.name, instance):
+        client, found = await choose_repository(machine, instance)
+        found = await add_damage(client, instance, found)
+        sound = found.without_damaged()
+        return sound if sound.backups else found, await read_chosen_way(client, instance, found)
 
 
 async def delta_restore(machine: Runner, paths: InstancePaths, note: Note = ignore_note) -> None:
@@ -202,10 +203,7 @@ async def delta_restore(machine: Runner, paths: InstancePaths, note: Note = igno
         DeploymentError: the archive can't be read, or has no backup that leads to its newest timeline.
         CommandFailed, DeadlineExceeded: the restore failed.
     """
-    try:
-        found, way = await read_sound_backups(machine, paths.instance)
-    except pgbackrest.Unavailable as error:
-        raise cannot_ask(machine.name, paths.instance, error) from error
+    found, way = await read_sound_backups(machine, paths.instance)
     # By itself, pgBackRest may choose a backup of an abandoned timeline.
     backup = way.last(found)
     if backup is None:

@@ -18,9 +18,7 @@ from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.base.system_paths import PATHS
 from tuchanka.node.archive import commits, pgbackrest
-from tuchanka.node.archive.contents import (
-    cannot_ask,
-)
+from tuchanka.node.archive.contents import require_archive
 from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.archive.outage import outlast_outage
 from tuchanka.node.archive.paths import Repository
@@ -173,10 +171,8 @@ class Reading:
 
 async def check_archive(machine: Runner, paths: InstancePaths, target: Target, scope: Scope = EVERYTHING) -> Backup:
     """Return the newest backup before the target; raise at once if none leads there, or the archive is unreadable."""
-    try:
+    with require_archive(machine.name, paths.instance):
         sources = await open_sources(machine, paths.instance, paths.version, target, scope.repositories)
-    except Unavailable as error:
-        raise cannot_ask(machine.name, paths.instance, error) from error
     with _explaining_refusals(sources):
         return check_target(target, scope.select(sources.found, target), time.time(), paths.instance)
 
@@ -220,10 +216,8 @@ async def resolve_target(
         with _explaining_refusals(sources):
             return await _resolve(search, found, target, copy)
 
-    try:
+    with require_archive(machine.name, paths.instance):
         return await outlast_outage(machine, paths.instance, resolve, note, repositories)
-    except Unavailable as error:
-        raise cannot_ask(machine.name, paths.instance, error) from error
 
 
 async def _find_programs(machine: Runner, paths: InstancePaths, found: Info) -> InstancePaths:

@@ -11,17 +11,17 @@ from tuchanka.base.runner import Runner
 from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.contents import (
     ask,
-    cannot_ask,
     list_history_files,
     must_answer,
     push_file,
     read_small_file,
     read_way,
+    require_archive,
 )
 from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.archive.owner import explain_reused_timeline, raise_obstacle
 from tuchanka.node.archive.permit import refuse_without_permit
-from tuchanka.node.archive.pgbackrest import CHOICE, Info, Unavailable
+from tuchanka.node.archive.pgbackrest import CHOICE, Info
 from tuchanka.node.postgres.wal import parse_segment
 
 HISTORIES = 'ls "$1/pg_wal" | grep history'
@@ -121,9 +121,7 @@ async def publish_timeline(machine: Runner, instance: str, data: str, way: Linea
     """Check the permit and the histories, and call ``record_timeline``; every failure raises ``DeploymentError``."""
     await refuse_without_permit(machine, instance, data)
     found = await must_answer(machine, machine.name, instance)
-    try:
+    with require_archive(machine.name, instance):
         if found.archive_id:
             raise_obstacle(machine.name, await explain_reused_timeline(machine, instance, found, way))
             await record_timeline(machine, instance, found, data, way)
-    except Unavailable as error:
-        raise cannot_ask(machine.name, instance, error) from error

@@ -9,7 +9,13 @@ from tuchanka.base.errors import DeploymentError
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.base.runner import Runner
 from tuchanka.node.archive import pgbackrest
-from tuchanka.node.archive.contents import cannot_ask, find_reused_timeline, must_answer, push_file, read_way
+from tuchanka.node.archive.contents import (
+    find_reused_timeline,
+    must_answer,
+    push_file,
+    read_way,
+    require_archive,
+)
 from tuchanka.node.archive.damage import LABEL, is_damage, read_marked_info, record_damage
 from tuchanka.node.archive.lineage import read_lineage
 from tuchanka.node.archive.permit import refuse_without_permit
@@ -41,10 +47,8 @@ class Damage:
 
 async def verify_files(machine: Runner, instance: str, data: str) -> Damage:
     """Verify a repository, and record and repair its damage; raise ``DeploymentError`` if it is unreadable."""
-    try:
+    with require_archive(machine.name, instance):
         found = await read_marked_info(machine, instance)
-    except Unavailable as error:
-        raise cannot_ask(machine.name, instance, error) from error
     if not found.exists:
         return Damage()
     damage = await find_damage(machine, instance)

@@ -5,9 +5,7 @@ import time
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together
-from tuchanka.node.archive import contents, recovery
-from tuchanka.node.archive.lineage import Lineage
-from tuchanka.node.archive.pgbackrest import Info, Unavailable
+from tuchanka.node.archive import recovery
 from tuchanka.node.postgres.work_state import Note
 from tuchanka.node.replica.remote import query_server
 from tuchanka.node.replica.rules import choose_delayed_backup
@@ -15,17 +13,9 @@ from tuchanka.node.replica.server import stop_server
 from tuchanka.node.restore.node_state import KeptInstance
 
 
-async def read_archive(machine: Runner, instance: str) -> tuple[Info, Lineage]:
-    """Return the archive's contents and the cluster's newest lineage, or raise ``DeploymentError``."""
-    try:
-        return await recovery.read_sound_backups(machine, instance)
-    except Unavailable as error:
-        raise contents.cannot_ask(machine.name, instance, error) from error
-
-
 async def rebuild_copy(machine: Runner, kept: KeptInstance, delay_s: int, note: Note) -> None:
     """Replace the data with a backup that is older than the delay, if the archive has such a backup."""
-    found, way = await read_archive(machine, kept.name)
+    found, way = await recovery.read_sound_backups(machine, kept.name)
     backup, paths = choose_delayed_backup(found.backups, way, time.time() - delay_s), kept.paths
     if backup is None:
         hint = f"run 'tuchanka archive backup {kept.name}'"

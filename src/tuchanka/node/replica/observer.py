@@ -8,11 +8,12 @@ from pathlib import Path
 from tuchanka.base.errors import TuchankaError
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
+from tuchanka.node.archive.recovery import read_sound_backups
 from tuchanka.node.common.text import read_text
 from tuchanka.node.postgres import storage
 from tuchanka.node.postgres.controldata import parse_controldata
 from tuchanka.node.postgres.work_unit import find_work
-from tuchanka.node.replica import delayed, files, server
+from tuchanka.node.replica import files, server
 from tuchanka.node.replica.decision import Data, ReplicaFacts, Request
 from tuchanka.node.replica.rules import has_left
 from tuchanka.node.replica.slots import is_streaming_confirmed
@@ -87,7 +88,7 @@ class Observer:
         if server.is_outdated(seen, control):
             return replace(facts, is_outdated=True)
         if facts.delay_s:
-            data, (_, way) = parse_controldata(control), await delayed.read_archive(machine, kept.name)
+            data, (_, way) = parse_controldata(control), await read_sound_backups(machine, kept.name)
             return replace(facts, timeline=way.timeline, has_left=has_left(way, data.timeline, data.position))
         if seen.streams and is_present(kept.paths.old):
             return replace(facts, is_old_replaced=await is_streaming_confirmed(machine, kept))
