@@ -247,7 +247,7 @@ async def push_missing_wal(
         elif not (others and await _copy_segment(machine, kept, name, *others)):
             lost, others = lost or name, ()
     if whole is not None:
-        _record_checked(kept.name, last, segment_name(whole, log.segment_bytes))
+        _publish(kept.name, "whole", f"{last.label} {segment_name(whole, log.segment_bytes)}")
     _publish(kept.name, "timeline", str(way.timeline))
     return lost, not missing
 
@@ -315,7 +315,7 @@ def _find_first_unchecked(instance: str, last: Backup, log: WrittenLog) -> Segme
     if first is None:
         raise DeploymentError(f"the backup {last.label} begins with a file that isn't a WAL segment: {last.first!r}")
     try:
-        label, name = _find_checked_file(instance).read_text(encoding="utf-8").split()
+        label, name = Path(SOCKETS, f"{instance}.archive-whole").read_text(encoding="utf-8").split()
     except (OSError, ValueError):
         return first
     known = parse_segment(name, log.segment_bytes)
@@ -324,25 +324,13 @@ def _find_first_unchecked(instance: str, last: Backup, log: WrittenLog) -> Segme
     return max(known, first, key=lambda segment: segment.number)
 
 
-def _record_checked(instance: str, last: Backup, name: str) -> None:
-    """Record until the next boot up to which segment the archive is complete."""
-    new = _find_checked_file(instance).with_suffix(".new")
-    new.write_text(f"{last.label} {name}\n", encoding="utf-8")
-    new.replace(_find_checked_file(instance))
-
-
 def _publish(instance: str, subject: str, text: str) -> None:
-    """Write a status file for check.sh.j2, hazards.sh, is_due.sh or wal_slots.pl; an empty text deletes it."""
+    """Write a status file for the next run, check.sh.j2, hazards.sh, is_due.sh or wal_slots.pl; "" deletes it."""
     file = Path(SOCKETS, f"{instance}.archive-{subject}")
     if text:
         file.write_text(f"{text}\n", encoding="utf-8")
     else:
         file.unlink(missing_ok=True)
-
-
-def _find_checked_file(instance: str) -> Path:
-    """Return the file that records up to which WAL segment the archive is known to be complete."""
-    return Path(SOCKETS, f"{instance}.archive-whole")
 
 
 def _note(text: str) -> None:
