@@ -5,6 +5,7 @@ import os
 import signal
 import sys
 import time
+from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -86,16 +87,7 @@ class SlotSync:
 
     def watch(self) -> NoReturn:
         """Maintain the copy until the unit is stopped."""
-        reported = None
-        while True:
-            try:
-                self.maintain()
-                reported = None
-            except (OSError, HostError) as error:
-                if str(error) != reported:
-                    sys.stderr.write(f"cannot maintain the failover slots on port {self._settings.port}: {error}\n")
-                reported = str(error)
-            time.sleep(EVERY_S)
+        repeat_maintenance(self.maintain, f"the failover slots on port {self._settings.port}", EVERY_S)
 
     def maintain(self) -> None:
         """Look at the server once, and do what its role requires."""
@@ -164,6 +156,20 @@ class SlotSync:
     def _configure(self, text: str) -> None:
         if update_file(self._settings.overrides, text) or text != self._loaded:
             self._loaded = text if self._session.ask("select pg_reload_conf()") else ""
+
+
+def repeat_maintenance(maintain: Callable[[], None], subject: str, every_s: float) -> NoReturn:
+    """Call ``maintain`` forever. A failure to read or write a file is logged once for as long as it lasts."""
+    reported = None
+    while True:
+        try:
+            maintain()
+            reported = None
+        except (OSError, HostError) as error:
+            if str(error) != reported:
+                sys.stderr.write(f"cannot maintain {subject}: {error}\n")
+            reported = str(error)
+        time.sleep(every_s)
 
 
 def update_file(path: str, text: str) -> bool:

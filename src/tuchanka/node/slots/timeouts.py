@@ -7,7 +7,6 @@ names a database, as a logical consumer does. Before version 19, ``wal_receiver_
 import json
 import os
 import signal
-import sys
 import time
 from collections.abc import Sequence
 from contextlib import closing, suppress
@@ -15,10 +14,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NoReturn
 
-from tuchanka.base.errors import HostError
 from tuchanka.node.session import Session
 from tuchanka.node.slots.leftovers import find_data
-from tuchanka.node.slots.sync import send_signal, update_file
+from tuchanka.node.slots.sync import repeat_maintenance, send_signal, update_file
 
 DEFAULT_MS = 60000
 """PostgreSQL's default of both timeouts."""
@@ -76,16 +74,7 @@ class TimeoutKeeper:
 
     def watch(self) -> NoReturn:
         """Maintain the copy until the unit is stopped."""
-        reported = None
-        while True:
-            try:
-                self.maintain()
-                reported = None
-            except (OSError, HostError) as error:
-                if str(error) != reported:
-                    sys.stderr.write(f"cannot maintain the timeouts on port {self._settings.port}: {error}\n")
-                reported = str(error)
-            time.sleep(EVERY_S)
+        repeat_maintenance(self.maintain, f"the timeouts on port {self._settings.port}", EVERY_S)
 
     def maintain(self) -> None:
         """Give a primary's consumers and subscriptions the default timeouts; end consumers that delay a shutdown."""
