@@ -1,8 +1,8 @@
 """The configuration of PostgreSQL instances, outside the data directory, so that a base backup leaves it alone."""
 
 import re
-from dataclasses import replace
-from typing import Literal, Protocol
+from dataclasses import dataclass, replace
+from typing import Literal
 
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PG_SOCKETS
@@ -37,28 +37,15 @@ SECRET_VALUE = re.compile(
 )
 
 
-class Timeouts(Protocol):
-    """The timeouts that a stack has chosen; those in milliseconds have the names of the parameters."""
+@dataclass(frozen=True, slots=True)
+class Timeouts:
+    """How long the server's stop may take, and the parameters with these names, whose defaults are PostgreSQL's."""
 
-    @property
-    def stop_timeout_s(self) -> int:
-        """How long the server's stop may take, in seconds."""
-
-    @property
-    def tcp_user_timeout_ms(self) -> int:
-        """How long data that is sent may stay unacknowledged."""
-
-    @property
-    def wal_retrieve_retry_interval_ms(self) -> int:
-        """How long a standby waits before it tries again."""
-
-    @property
-    def wal_sender_timeout_ms(self) -> int:
-        """How long a primary waits for a silent standby."""
-
-    @property
-    def wal_receiver_timeout_ms(self) -> int:
-        """How long a standby waits for a silent primary."""
+    stop_timeout_s: int = 120
+    tcp_user_timeout_ms: int = 0
+    wal_retrieve_retry_interval_ms: int = 5000
+    wal_sender_timeout_ms: int = 60000
+    wal_receiver_timeout_ms: int = 60000
 
 
 def instance_files(

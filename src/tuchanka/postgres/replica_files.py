@@ -1,7 +1,7 @@
 """The files of a replica's machine: a node's PostgreSQL configuration, the archive's client, and units. Pure."""
 
 import json
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, replace
 
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import FETCH
@@ -10,7 +10,7 @@ from tuchanka.node.postgres.replicator import verifying
 from tuchanka.node.replica import files
 from tuchanka.node.slots.rules import name_replica
 from tuchanka.postgres import tls
-from tuchanka.postgres.config import instance_files
+from tuchanka.postgres.config import Timeouts, instance_files
 from tuchanka.services.archive.service import PUSH_S, UNITS, ArchiveService, programs_conf
 from tuchanka.services.node_package import render_program
 from tuchanka.services.replicas import describe_copy, view_as_node
@@ -19,6 +19,8 @@ from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Topology
 
 FETCH_S = 60
+TIMEOUTS = Timeouts(tcp_user_timeout_ms=5000, wal_retrieve_retry_interval_ms=2000, wal_receiver_timeout_ms=20000)
+"""They allow for a distant site. Only ``tcp_user_timeout`` makes a WAL receiver pass over a silent node."""
 OF_READER = frozenset(
     {
         archive.CONF,
@@ -44,28 +46,17 @@ RestartSec=5s
 TARGET = "[Unit]\nDescription=The replicas on this machine\nWants={}\n\n[Install]\nWantedBy=multi-user.target\n"
 
 
-@dataclass(frozen=True, slots=True)
-class ReplicaTimeouts:
-    """They allow for a distant site. Only ``tcp_user_timeout`` makes a WAL receiver pass over a silent node."""
-
-    stop_timeout_s: int = 120
-    tcp_user_timeout_ms: int = 5000
-    wal_retrieve_retry_interval_ms: int = 2000
-    wal_sender_timeout_ms: int = 60000
-    wal_receiver_timeout_ms: int = 20000
-
-
 def render_conninfo(topology: Topology, instance: Instance, replica: str, standby: str = "") -> str:
     """Return the ``primary_conninfo`` for the primary, or for this ``standby``.
 
     With ``prefer-standby``, a replica would stay on a standby that is cut off, and serve old data.
     """
-    timeouts, paths = ReplicaTimeouts(), instance.paths
+    paths = instance.paths
     hosts = ",".join(str(topology.machine(node).address) for node in ([standby] if standby else instance.nodes))
     return (
         f"host={hosts} port={instance.port} target_session_attrs={'standby' if standby else 'primary'} "
         f"user={paths.replicator} passfile={paths.pgpass} application_name={name_replica(replica)} "
-        f"tcp_user_timeout={timeouts.tcp_user_timeout_ms} keepalives_idle=5 keepalives_interval=2 keepalives_count=2"
+        f"tcp_user_timeout={TIMEOUTS.tcp_user_timeout_ms} keepalives_idle=5 keepalives_interval=2 keepalives_count=2"
     ) + (verifying(instance.name) if tls.offers_tls(instance) else "")
 
 
@@ -91,7 +82,7 @@ def render_replica_files(topology: Topology, name: str) -> dict[str, File]:
         own = {"primary_conninfo": render_conninfo(topology, instance, name)}
         own |= {"archive_mode": "off", "archive_command": ""}
         following = replace(copy, settings={**copy.settings, **own})
-        rendered |= instance_files(view, view.clusters[0], following, name, ReplicaTimeouts(), manager="its keeper")
+        rendered |= instance_files(view, view.clusters[0], following, name, TIMEOUTS, manager="its keeper")
     texts = {
         files.SETTINGS: json.dumps(asdict(make_replica_settings(topology, name)), indent=2) + "\n",
         f"{UNITS}/{files.KEEPER.format('')}": KEEPER,

@@ -2,7 +2,7 @@
 
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Literal
 
 from tuchanka.base.files import File
@@ -13,7 +13,7 @@ from tuchanka.node.archive.paths import SETTINGS as ARCHIVE_SETTINGS
 from tuchanka.node.postgres import own_files
 from tuchanka.node.postgres.replicator import trust_file
 from tuchanka.node.slots.rules import name_replica
-from tuchanka.postgres.config import instance_files
+from tuchanka.postgres.config import Timeouts, instance_files
 from tuchanka.postgres.tls import listen_addresses, offers_tls
 from tuchanka.services.archive.service import PUSH_S, archived_here, programs_conf
 from tuchanka.services.base import ETCD_KEY, PATRONI_CA, PATRONI_CERTIFICATE, PATRONI_KEY
@@ -86,17 +86,6 @@ CTL = f"ctl:\n  cacert: {PATRONI_CA}\n"
 
 Phase = Literal["plain", "both", "tls"]
 """What a member of etcd accepts. With ``both`` it offers TLS to clients, can use it for peers, and requires none."""
-
-
-@dataclass(frozen=True, slots=True)
-class Timeouts:
-    """The timeouts in postgresql.conf; the defaults are PostgreSQL's own."""
-
-    stop_timeout_s: int = 120
-    tcp_user_timeout_ms: int = 0
-    wal_retrieve_retry_interval_ms: int = 5000
-    wal_sender_timeout_ms: int = 60000
-    wal_receiver_timeout_ms: int = 60000
 
 
 def timeouts_of(cluster: Cluster, instance: Instance) -> Timeouts:

@@ -17,7 +17,7 @@ from tuchanka.node.pair.settings import PairFiles
 from tuchanka.node.postgres.psql import AS_POSTGRES, command
 from tuchanka.node.restore import node_state
 from tuchanka.node.restore.node_state import KeptInstance, NodeSettings, write_settings
-from tuchanka.postgres.config import instance_files
+from tuchanka.postgres.config import Timeouts, instance_files
 from tuchanka.postgres.jobs import QUERY
 from tuchanka.services.archive import service
 from tuchanka.services.extensions import CRON
@@ -285,12 +285,19 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
     if has_helpers or cluster.replicas or any(instance.failover_slots for instance in cluster.instances):
         sender_timeout_ms = timing.wal_sender_timeout_ms if has_helpers else None
         files |= guard_files(cluster, machine, "pacemaker.service", slot_name, sender_timeout_ms)
+    timeouts = Timeouts(
+        timing.stop_timeout_s,
+        timing.tcp_user_timeout_ms,
+        timing.wal_retrieve_retry_interval_ms,
+        timing.wal_sender_timeout_ms,
+        timing.wal_receiver_timeout_ms,
+    )
     for instance in cluster.instances:
         if machine in instance.nodes:
             overrides = PairFiles(instance.name).names if instance.is_pair else ""
             following = FOLLOWING.format(instance.name) if is_told_primary(cluster, instance) else ""
             files |= instance_files(
-                *(topology, cluster, instance, machine, timing),
+                *(topology, cluster, instance, machine, timeouts),
                 overrides=overrides,
                 following=following,
                 # With the stock agent, a hung consumer with a long timeout would make a stop fail.
