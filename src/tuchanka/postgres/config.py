@@ -1,6 +1,7 @@
 """The configuration of PostgreSQL instances, outside the data directory, so that a base backup leaves it alone."""
 
 import re
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Literal
 
@@ -138,7 +139,7 @@ def instance_files(
         f"{paths.config}/{name}": File(text, mode=0o640, owner="postgres", group="postgres")
         for name, text in contents.items()
     }
-    if instance.inherited and not list_secret_settings(instance):
+    if instance.inherited and not list_secret_settings(instance.settings):
         # Debian's psql reads the port from this file, as the user who runs it.
         path = f"{paths.config}/postgresql.conf"
         files[path] = replace(files[path], mode=0o644)
@@ -152,11 +153,11 @@ def list_node_roles(instance: Instance, node: str) -> tuple[str, ...]:
     return instance.paths.replicator, instance.paths.rewind_role, rewind.role(node)
 
 
-def list_secret_settings(instance: Instance) -> list[str]:
-    """Return the instance's parameters that seem to hold a secret, which other system users must not read."""
+def list_secret_settings(settings: Mapping[str, str]) -> list[str]:
+    """Return the parameters that seem to hold a secret, which other system users must not read."""
     return [
         name
-        for name, value in instance.settings.items()
+        for name, value in settings.items()
         if value and (SECRET_PARAMETER.search(name) or SECRET_VALUE.search(value))
     ]
 

@@ -3,7 +3,7 @@
 The server logs to the journal as well: the resource agent, ``status`` and the trials read its lines there.
 """
 
-from tuchanka.postgres.tls import OFF
+from tuchanka.postgres.effective import boolean
 from tuchanka.topology.instance import Instance
 
 JOURNAL = "syslog"
@@ -14,7 +14,7 @@ WEEKLY = {"log_filename": "postgresql-%a.log", "log_truncate_on_rotation": "on",
 
 def has_collector(instance: Instance) -> bool:
     """Say whether the instance's settings turn ``logging_collector`` on."""
-    return instance.settings.get("logging_collector", "off").lower() not in OFF
+    return boolean(instance.settings.get("logging_collector", "off")) != "off"
 
 
 def default_settings(instance: Instance) -> dict[str, str]:

@@ -6,7 +6,6 @@ from pathlib import PurePosixPath
 
 from tuchanka.base.quoting import identifier, literal
 from tuchanka.node.slots.rules import SLOT_PARAMETERS
-from tuchanka.postgres.config import SECRET_PARAMETER, SECRET_VALUE
 from tuchanka.topology.inheritance import OF_ARCHIVE
 
 ASSIGNMENT = re.compile(r"^[ \t]*([A-Za-z_][\w.$]*)[ \t=]+(?:'((?:[^'\\\n]|''|\\.)*)'|([^\s#']+))", re.MULTILINE)
@@ -56,11 +55,6 @@ def drop_cluster_settings(settings: Mapping[str, str]) -> dict[str, str]:
     if settings.get("log_destination") == "syslog":
         dropped |= {"log_destination", "syslog_ident"}
     return {name: value for name, value in settings.items() if name not in dropped}
-
-
-def list_secrets(settings: Mapping[str, str]) -> list[str]:
-    """Return the parameters that seem to hold a secret."""
-    return [name for name, value in settings.items() if SECRET_PARAMETER.search(name) or SECRET_VALUE.search(value)]
 
 
 def relocate_own_files(settings: Mapping[str, str], directory: str) -> dict[str, str]:

@@ -1,18 +1,17 @@
 """What a topology says about TLS and the addresses of an instance's servers. Pure."""
 
+from tuchanka.postgres.effective import boolean
 from tuchanka.services.base import TLS_CERTIFICATE, TLS_KEY
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import list_addresses
 from tuchanka.topology.types import Node
 
-OFF = frozenset({"off", "of", "false", "fals", "fal", "fa", "f", "no", "n", "0"})
-"""Source: PostgreSQL, "Parameter Names and Values"."""
 EVERYWHERE = frozenset({"*", "0.0.0.0"})  # noqa: S104 - compared, not opened
 
 
 def offers_tls(instance: Instance) -> bool:
     """Say whether the servers offer TLS, which only ``settings.ssl`` turns off."""
-    return instance.settings.get("ssl", "on").lower() not in OFF
+    return boolean(instance.settings.get("ssl", "on")) != "off"
 
 
 def default_settings(instance: Instance) -> dict[str, str]:

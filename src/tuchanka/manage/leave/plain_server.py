@@ -25,6 +25,7 @@ from tuchanka.node.slots.rules import name_replica, name_stream_slot
 from tuchanka.node.slots.timeouts import RESET_ROLE_DEFAULT
 from tuchanka.postgres import rewind, standalone
 from tuchanka.postgres.checkpoint import checkpoint
+from tuchanka.postgres.config import list_secret_settings
 from tuchanka.postgres.single_server import read_as_postgres
 from tuchanka.services.proxy.service import render_removal
 from tuchanka.stacks.common.own_objects import OWN_SESSION, list_own_roles
@@ -135,7 +136,7 @@ async def _stage_config(topology: Topology, machine: Node, instance: Instance, s
     }
     for name, text in texts.items():
         # Debian's psql reads the port from postgresql.conf, as the user who runs it.
-        mode = 0o644 if name == "postgresql.conf" and not standalone.list_secrets(settings) else 0o640
+        mode = 0o644 if name == "postgresql.conf" and not list_secret_settings(settings) else 0o640
         await machine.put(
             {f"{server.config}/{name}.plain": File(text, mode=mode, owner="postgres", group="postgres")}
         )

@@ -16,6 +16,7 @@ from tuchanka.machines.systems.system import UNITS
 from tuchanka.node.archive import apart
 from tuchanka.node.archive.restore import RESERVE_BYTES
 from tuchanka.postgres import standalone
+from tuchanka.postgres.config import list_secret_settings
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.values import controlled
 
@@ -154,7 +155,7 @@ def has_space_for_both(copy: StagingCopy, needed: int, free: int, used: int) -> 
 def select_settings(text: str) -> str:
     """Return the part of a production configuration that a copy takes over: none of its secrets, files or peers."""
     settings = standalone.drop_cluster_settings(dict(standalone.parse_assignments(text)))
-    dropped = {*filter(controlled, settings), *filter(OF_MACHINE.match, settings), *standalone.list_secrets(settings)}
+    dropped = {*filter(controlled, settings), *filter(OF_MACHINE.match, settings), *list_secret_settings(settings)}
     dropped -= OF_APPLICATIONS
     return standalone.render_settings({name: value for name, value in settings.items() if name not in dropped})
 

@@ -34,7 +34,7 @@ from tuchanka.node.postgres.long_work import run_long
 from tuchanka.node.postgres.work_unit import find_work, wait_for_work
 from tuchanka.postgres import pg_upgrade
 from tuchanka.postgres.dependencies import find_lacking, list_for_version, read_inventory, refuse_lacking
-from tuchanka.postgres.tls import OFF
+from tuchanka.postgres.effective import boolean
 from tuchanka.stacks.common.instance import initdb, refuse_data
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster
@@ -73,7 +73,7 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
             what = f"an upgrade to {begun.new} is in progress"
             raise InputError(what, where=instance.name, hint="complete that upgrade first", code="move-in-progress")
         return Upgrade(instance.name, begun.node, begun.old, begun.new, begun=True)
-    if instance.inherited and instance.inherited.settings.get("archive_mode", "off").lower() not in OFF:
+    if instance.inherited and boolean(instance.inherited.settings.get("archive_mode", "off")) != "off":
         what = "the new version's WAL files would have the same names in the single server's own archive"
         raise DeploymentError(what, where=instance.name, hint="first replace that archiving with [archive]")
     if to <= instance.postgresql:

@@ -197,7 +197,7 @@ def _check_logins(topology: Topology, instance: Instance, server: SingleServer) 
     for rule, first in hidden.items():
         what = f"in pg_hba.conf, '{_format_rule(first)}' will hide '{_format_rule(rule)}' where both match"
         yield what, "make sure that those clients can log in by the first rule, or give them another role"
-    if secrets := ", ".join(list_secret_settings(instance)):
+    if secrets := ", ".join(list_secret_settings(instance.settings)):
         what = f"only postgres will read postgresql.conf, because of {secrets}; psql of other users then needs a host"
         yield what, f"move the secret into a file, or set PGHOST={instance.paths.sockets} and PGPORT for those users"
 
