@@ -13,7 +13,10 @@ def read_text(path: str) -> str:
 
 
 def replace_text(path: str, text: str) -> None:
-    """Replace a file atomically and durably."""
+    """Replace a file that has a single writer atomically and durably, and make its directory; or raise ``OSError``.
+
+    Unlike ``write_atomically``, this flushes the rename, and a reset leaves no temporary file that is never reused.
+    """
     target, new = Path(path), Path(f"{path}.new")
     target.parent.mkdir(parents=True, exist_ok=True)
     with new.open("w", encoding="utf-8") as file:

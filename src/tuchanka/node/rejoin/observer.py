@@ -296,7 +296,7 @@ class Observer:
             return matched
 
         await _await_unless(asyncio.sleep(HASH_S), lambda: all(match_instances().values()))
-        comparable = match_instances()
+        comparable = match_instances()  # after a timeout, the wait has not seen what came during its last poll
         facts = replace(facts, copies={**facts.copies, **_select_copies(comparable, facts.node)})
         return facts, {node: replace(peer, copies=_select_copies(comparable, node)) for node, peer in peers.items()}
 
