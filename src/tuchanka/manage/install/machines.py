@@ -201,9 +201,11 @@ def all_secrets(deployment: Deployment, name: str) -> dict[str, File]:
         return (
             service_files(deployment, name) | replicator_files(view, name) | of_archive | render_own_confs(view, name)
         )
-    return service_files(deployment, name) | (
-        secret_files(deployment, name) if deployment.topology.is_node(name) else {}
-    )
+    files = service_files(deployment, name)
+    if deployment.topology.is_node(name):
+        files |= replicator_files(deployment, name) | given_secrets(deployment, name)
+        files |= render_own_confs(deployment, name)
+    return files
 
 
 def finish(topology: Topology, name: str) -> str:
@@ -249,13 +251,8 @@ def read_proxy_files(topology: Topology, name: str) -> dict[str, File]:
     }
 
 
-def secret_files(deployment: Deployment, node: str) -> dict[str, File]:
-    """Return path → file of a node's secrets."""
-    return replicator_files(deployment, node) | given_secrets(deployment, node) | render_own_confs(deployment, node)
-
-
 def given_secrets(deployment: Deployment, node: str) -> dict[str, File]:
-    """Return those that may come from files which the topology names."""
+    """Return path → file of the secrets that may come from files which the topology names."""
     cluster, archive = deployment.topology.cluster_of(node), deployment.topology.archive
     return (
         blueprint_of(cluster.stack).fencing_files(cluster, node, device_passwords(deployment, cluster))

@@ -1,7 +1,5 @@
 """The instances that a machine holds, and the packages that it needs. Pure."""
 
-from dataclasses import replace
-
 from tuchanka.cluster.contract.configuration import Needs, configuration_of
 from tuchanka.cluster.deployment.model import needed_by
 from tuchanka.machines.systems import system_of
@@ -23,8 +21,8 @@ def instances_on(topology: Topology, machine: str) -> tuple[Instance, ...]:
     return tuple(instance for instance in every if machine in instance.nodes)
 
 
-def find_hosting_needs(topology: Topology, machine: str) -> Needs:
-    """Return what the repository, the proxies and the observer need on a machine that runs them."""
+def find_hosting_needs(topology: Topology, machine: str) -> tuple[str, ...]:
+    """Return the packages that the repository, the proxies and the observer need on a machine that runs them."""
     packages, proxied = list[str](), list_proxied(topology, machine)
     if topology.archive and is_repository_host(topology, machine):
         names = system_of(topology).packages.for_services(RepositoryService().machine_packages())
@@ -37,7 +35,7 @@ def find_hosting_needs(topology: Topology, machine: str) -> Needs:
         names = system_of(topology).packages.for_services(purposes)
         packages += (*(name.format(topology.versions[-1]) for name in names), "nftables")
         packages += ["pgbouncer>=1.21"] if any(map(is_pooled, proxied)) else []
-    return Needs((*dict.fromkeys((*packages, *find_observer_needs(topology, machine))),), "")
+    return tuple(dict.fromkeys((*packages, *find_observer_needs(topology, machine))))
 
 
 def find_observer_needs(topology: Topology, machine: str) -> tuple[str, ...]:
@@ -48,7 +46,7 @@ def find_observer_needs(topology: Topology, machine: str) -> tuple[str, ...]:
 def needs_authority(topology: Topology, machine: str) -> bool:
     """Say whether a machine gets the certificate of the deployment's CA."""
     is_service = any(server.name == machine for server in topology.services)
-    is_service |= bool(find_hosting_needs(topology, machine).packages)
+    is_service |= bool(find_hosting_needs(topology, machine))
     is_needed = (
         topology.is_node(machine) or topology.is_replica(machine) or is_service or topology.environment.owns_machines
     )
@@ -58,9 +56,9 @@ def needs_authority(topology: Topology, machine: str) -> bool:
 def needs_of(topology: Topology, machine: str) -> Needs:
     """Return what the stacks, the instances and the services need on a machine."""
     # In a lab, these packages are in an image, or come from ``carry_hosting_packages``.
-    hosting = find_hosting_needs(topology, machine) if topology.environment.has_mirror else Needs((), "")
+    hosted = find_hosting_needs(topology, machine) if topology.environment.has_mirror else ()
     known = system_of(topology).packages
-    hosting = replace(hosting, packages=(*hosting.packages, *known.everywhere))
+    hosting = Needs((*hosted, *known.everywhere), "")
     if any(server.name == machine for server in topology.services):
         return hosting
     clusters = [cluster for cluster in topology.clusters if machine in needed_by(topology, [cluster])]

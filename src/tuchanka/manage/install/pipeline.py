@@ -47,20 +47,16 @@ async def install(lab: Lab, chosen: tuple[Cluster, ...], progress: Progress) -> 
     Raises:
         InputError: a file that the topology names can't be used; nothing has been made then.
     """
-    await _install(lab, chosen, progress)
-
-
-async def _install(lab: Lab, chosen: tuple[Cluster, ...], progress: Progress) -> Collection[str]:
-    """Do what ``install`` does, and return the machines that were installed just now."""
-    if any("install" not in lab.stages(machine.name) for machine in lab.machines_of(chosen)):
+    names = [machine.name for machine in lab.machines_of(chosen)]
+    if any("install" not in lab.stages(name) for name in names):
         must_have_own_files(lab.topology)
-    await create(lab, chosen, progress)
-    return await _each_machine(lab, lab.machines_of(chosen), progress, "install", machines.install_for_snapshot)
+    await make_machines(lab, names, progress)
 
 
 async def setup(lab: Lab, chosen: tuple[Cluster, ...], progress: Progress) -> None:
     """Bring the clusters to the stage ``setup``: everything is there, nothing is started."""
-    fresh = await _install(lab, chosen, progress)
+    fresh = [machine.name for machine in lab.machines_of(chosen) if "install" not in lab.stages(machine.name)]
+    await install(lab, chosen, progress)
     await together(*(_setup(lab, cluster, fresh, progress) for cluster in chosen))
 
 
@@ -78,18 +74,17 @@ async def _each_machine(
     progress: Progress,
     stage: str,
     work: Callable[[Lab, Machine, Note], Awaitable[None]],
-) -> Collection[str]:
-    """Do a stage on every machine that hasn't got it behind it, and return their names."""
+) -> None:
+    """Do a stage on every machine that has not completed it, starting from the snapshot of the stage before."""
+    position = STAGES.index(stage)
 
-    async def one(machine: Machine) -> None:
+    async def build(machine: Machine) -> None:
         with progress.step(stage, machine.name) as note:
-            await go_back(lab, machine, before(stage))
+            await go_back(lab, machine, STAGES[position - 1] if position else None)
             await work(lab, machine, note)
             await _end(lab, machine, stage)
 
-    left = [machine for machine in chosen if stage not in lab.stages(machine.name)]
-    await together(*map(one, left))
-    return [machine.name for machine in left]
+    await together(*(build(machine) for machine in chosen if stage not in lab.stages(machine.name)))
 
 
 async def _setup(lab: Lab, cluster: Cluster, fresh: Collection[str], progress: Progress) -> None:
@@ -113,12 +108,6 @@ async def _end(lab: Lab, machine: Machine, stage: str) -> None:
     stamp_folder(lab.path)
     await machine.snapshot(stage)
     lab.keep_stages(machine.name, (*lab.stages(machine.name), stage))
-
-
-def before(stage: str) -> str | None:
-    """Return the stage before this one."""
-    position = STAGES.index(stage)
-    return STAGES[position - 1] if position else None
 
 
 async def go_back(lab: Lab, machine: Machine, name: str | None) -> None:
@@ -161,7 +150,7 @@ def rollback_targets(lab: Lab, name: str) -> dict[str, str]:
     staying = {node.name for cluster in later for node in cluster.nodes}
     if later and lab.topology.witness:
         staying.add(lab.topology.witness.name)
-    made = [lab.machine(name) for name in _names(lab) if lab.made(name) and name not in staying]
+    made = [machine for machine in _list_made(lab) if machine.name not in staying]
     found = {machine.name: target(machine, name) for machine in made}
     targets = {machine: snapshot for machine, snapshot in found.items() if snapshot is not None}
     if len(targets) < len(made) or name not in targets.values():
@@ -203,7 +192,7 @@ def refuse_taken(lab: Lab, name: str) -> list[Machine]:
         DeploymentError: there is none yet.
         InputError: one has.
     """
-    made = [lab.machine(name) for name in _names(lab) if lab.made(name)]
+    made = _list_made(lab)
     if not made:
         hint = "create them with 'tuchanka up'"
         raise DeploymentError("the lab has no machines yet", where=str(lab.path), hint=hint, code="not-created")
@@ -240,8 +229,8 @@ async def take_snapshot(lab: Lab, name: str, progress: Progress) -> None:
             await stack_of(cluster).start(lab, cluster, note)
 
 
-def _names(lab: Lab) -> list[str]:
-    return [machine.name for machine in lab.topology.machines]
+def _list_made(lab: Lab) -> list[Machine]:
+    return [lab.machine(machine.name) for machine in lab.topology.machines if lab.made(machine.name)]
 
 
 def target(machine: Machine, name: str) -> str | None:

@@ -127,7 +127,7 @@ async def carry_hosting_packages(deployment: Deployment, machine: Node) -> None:
     """Give a lab's machine the packages of a proxy, a repository or an observer, which its image may lack."""
     topology = deployment.topology
     if not topology.environment.has_mirror:
-        needed = find_hosting_needs(topology, machine.name).packages
+        needed = find_hosting_needs(topology, machine.name)
         if topology.machine(machine.name) in topology.services:
             needed = find_observer_needs(topology, machine.name)
         await _add_packages(deployment, machine, sorted({name.partition(">")[0] for name in needed}))
