@@ -234,7 +234,7 @@ def measure_gap(events: Iterable[Event], since: float, until: float, counted: Co
         write_s=_find_longest([None if outage.over is None else outage.over - outage.began for outage in away]),
         read_s=_find_longest(
             [
-                _measure_read_outage([read for read in reads if read.vip == vip])
+                longest_without([read for read in reads if read.vip == vip], is_fresh)
                 for vip in {read.vip for read in reads}
             ]
         ),
@@ -258,10 +258,6 @@ def _find_longest(gaps: list[float | None]) -> float | None:
     """Return the longest outage; ``None``, an outage that did not end, is longer than any other."""
     known = [gap for gap in gaps if gap is not None]
     return None if len(known) < len(gaps) else round(max(known, default=0.0), 3)
-
-
-def _measure_read_outage(reads: list[Read]) -> float | None:
-    return longest_without(reads, is_fresh)
 
 
 async def count_commits(

@@ -55,7 +55,7 @@ async def plan_restore(deployment: Deployment, request: RestoreRequest, progress
 async def _plan(deployment: Deployment, request: RestoreRequest, progress: Progress) -> RestorePlan:
     cluster, stack = request.cluster, stack_of(request.cluster)
     if request.force or request.instance:
-        _require_planned_restores(deployment, request)
+        _require_planned_restores(request)
     held = [instance.name for instance in cluster.instances if request.node in instance.nodes]
     if request.instance is not None and request.instance not in held:
         raise UnknownName("instance", request.instance, held)
@@ -76,7 +76,7 @@ async def preview_restore(
     deployment: Deployment, request: RestoreRequest, progress: Progress
 ) -> tuple[PlannedStep, ...]:
     """Return the steps of a restore, as far as they are known; refuse in the same cases as ``plan_restore``."""
-    _require_planned_restores(deployment, request)
+    _require_planned_restores(request)
     plan = await _plan(deployment, request, progress)
     if first := plan.cold or plan.of_node:
         return first.steps
@@ -167,7 +167,7 @@ async def reinitialise_standby(
         await require_part(stack_of(cluster).reinitialise, cluster)(deployment, cluster, instance, node)
 
 
-def _require_planned_restores(deployment: Deployment, request: RestoreRequest) -> None:
+def _require_planned_restores(request: RestoreRequest) -> None:
     """Refuse an option of ``restore`` if the stack itself chooses the method."""
     if not stack_of(request.cluster).plans_restores:
         name = request.node or request.cluster.name

@@ -54,13 +54,9 @@ async def plan_update(
         HostError: no mirror can be asked.
     """
     begun = read_unfinished_node(deployment, cluster)
-
-    async def ask_mirror(name: str) -> tuple[Change, ...]:
-        with progress.step("packages", name):
-            return await _upgrades(deployment, name).find_changes(deployment.machine(name))
-
     names = order_nodes(await observe_for_decision(deployment, cluster), begun)
-    packages = dict(zip(names, await together(*map(ask_mirror, names)), strict=True))
+    answers = await together(*(plan_machine(deployment, name, progress) for name in names))
+    packages = dict(zip(names, answers, strict=True))
     due = await find_reboots_due(deployment, names) if reboot else []
     return {name: changes for name, changes in packages.items() if changes or name in {begun, *due}}
 
@@ -243,7 +239,7 @@ async def plan_others(
             )
         else:
             names.append(name)
-    packages = {name: await plan_witness(deployment, name, progress) for name in (*names, *witnesses)}
+    packages = {name: await plan_machine(deployment, name, progress) for name in (*names, *witnesses)}
     due = await find_reboots_due(deployment, [*packages]) if reboot else []
     begun = read_entry(deployment.path, UpdateEntry(cluster.name)).other
     return {name: changes for name, changes in packages.items() if changes or name in {begun, *due}}
@@ -262,14 +258,14 @@ async def _update_replica(deployment: Deployment, name: str, progress: Progress,
     _upgrades(deployment, name).clean_up()
 
 
-async def plan_witness(deployment: Deployment, name: str, progress: Progress) -> tuple[Change, ...]:
-    """Return the packages that would change on the witness, or on a replica; nothing is changed."""
+async def plan_machine(deployment: Deployment, name: str, progress: Progress) -> tuple[Change, ...]:
+    """Return the packages that would change on a machine; nothing is changed."""
     with progress.step("packages", name):
         return await _upgrades(deployment, name).find_changes(deployment.machine(name))
 
 
 async def update_witness(deployment: Deployment, name: str, progress: Progress, *, reboot: bool) -> None:
-    """Install the packages that ``plan_witness`` has named, if no cluster needs the witness's vote now."""
+    """Install the packages that ``plan_machine`` has named, if no cluster needs the witness's vote now."""
     machine = deployment.machine(name)
     with progress.step("fetch", name):
         await _upgrades(deployment, name).fetch(machine)

@@ -69,7 +69,7 @@ async def update_nodes(servers: Servers, name: str, progress: Progress) -> StepO
 
 async def update_witness(servers: Servers, name: str, progress: Progress) -> StepOutcome:
     """Update and reboot the witness."""
-    changes = await update.plan_witness(servers, name, progress)
+    changes = await update.plan_machine(servers, name, progress)
     await update.update_witness(servers, name, progress, reboot=True)
     return StepOutcome(f"{len(changes)} upgraded; rebooted")
 

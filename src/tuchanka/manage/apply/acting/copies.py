@@ -12,11 +12,10 @@ from tuchanka.manage.apply.acting import kept
 from tuchanka.node.data_directory import CONTROL_BYTES, CONTROL_FILE, decode_control
 from tuchanka.node.postgres import data_files, pg_ctl, storage
 from tuchanka.node.postgres.base_backup import base_backup
-from tuchanka.node.postgres.work_state import Note, ignore_note
+from tuchanka.node.postgres.work_state import Note
 from tuchanka.node.postgres.work_unit import stop_work, wait_for_work
 from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.stacks.common.instance import IS_EMPTY, refuse_data, refuse_files
-from tuchanka.stacks.common.replication_tls import secure_replication
 from tuchanka.topology.instance import Instance
 
 # A bare server has no pg_controldata.
@@ -65,16 +64,8 @@ async def clear_directories(deployment: Deployment, instance: Instance, change: 
     changes.record_note(deployment.path, "instance", instance.name, changes.BEGUN)
 
 
-async def copy_instance(
-    deployment: Deployment, instance: Instance, node: str, primary: str, note: Note = ignore_note
-) -> None:
-    """Let an instance's nodes trust each other, and copy the instance to one of them."""
-    await secure_replication(deployment, instance)
-    await fetch_copy(deployment, instance, node, primary, note)
-
-
 async def fetch_copy(deployment: Deployment, instance: Instance, node: str, primary: str, note: Note) -> None:
-    """Copy an instance to a node, unless the node has a copy."""
+    """Copy an instance to a node, unless the node has a copy. The nodes must already trust each other."""
     machine = deployment.machine(node)
     await wait_for_work(machine, instance.paths, note)
     await refuse_foreign_data(deployment, instance, node, (primary,))

@@ -82,10 +82,6 @@ def list_checks(topology: Topology, machine: str, vips: Collection[Vip]) -> dict
     } | _list_vip_checks(topology, machine, vips)
 
 
-def _list_password_files(topology: Topology, machine: str) -> list[str]:
-    return [topology.cluster_of(machine).instances[0].paths.pgpass] if topology.is_node(machine) else []
-
-
 def _list_vip_checks(topology: Topology, machine: str, vips: Iterable[Vip]) -> dict[str, str]:
     """Return ``vip NAME`` → the shell script that tests whether another machine answers for that VIP's address."""
     peers = (node for instance in instances_on(topology, machine) for node in instance.nodes if node != machine)
@@ -241,8 +237,9 @@ async def inspect_bare_server(
         return [Problem(machine, error.what, error.hint)], None
     if shown.keys() != checks.keys():
         return [Problem(machine, "cannot be inspected", "check the free space in the server's /tmp")], None
-    for path in _list_password_files(topology, machine) if known else ():
-        shown["files"] = shown["files"].replace(path, "").strip()
+    if known and topology.is_node(machine):
+        password_file = topology.cluster_of(machine).instances[0].paths.pgpass
+        shown["files"] = shown["files"].replace(password_file, "").strip()
     owner = judge_former_owner(topology, machine, shown.get("former owner", ""))
     if isinstance(owner, Problem):
         return [owner], None

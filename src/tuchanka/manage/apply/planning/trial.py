@@ -34,11 +34,8 @@ async def try_configuration(machine: Node, instance: Instance, files: Mapping[st
         check=False,
     )
     log = re.sub(rf"[\w/]*/{trial}\.\w{{6}}/", "", done.stderr)
-    if why := _cause(log) if done.status else read_glance(done.stdout):
+    complaint = last_complaint(log) or log.strip() or "the server exited without a message"
+    if why := complaint if done.status else read_glance(done.stdout):
         what = f"{instance.name} would not start with the new configuration: {why}"
         hint = "correct the topology; nothing was changed"
         raise InputError(what, where=machine.name, hint=hint, code="configuration-rejected")
-
-
-def _cause(log: str) -> str:
-    return last_complaint(log) or log.strip() or "the server exited without a message"

@@ -18,6 +18,7 @@ from tuchanka.manage.apply.steps.base import ClusterStep, Context, CopyStep, Dow
 from tuchanka.manage.operations import up
 from tuchanka.manage.operations.switchover import switch_over
 from tuchanka.node.postgres import pg_ctl
+from tuchanka.stacks.common.replication_tls import secure_replication
 from tuchanka.topology.types import Cluster, Topology
 
 
@@ -94,7 +95,8 @@ class CopyInstance(CopyStep):
         await machines.install_dependencies(deployment, instance, self.machine, context.progress)
         with context.progress.step("copy", self.machine) as note:
             primary = await find_primary_node(deployment, cluster, instance)
-            await copies.copy_instance(deployment, instance, self.machine, primary, note)
+            await secure_replication(deployment, instance)
+            await copies.fetch_copy(deployment, instance, self.machine, primary, note)
 
 
 @dataclass(frozen=True)
