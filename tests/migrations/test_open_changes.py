@@ -27,7 +27,7 @@ from tuchanka.cluster.state_store.journal import (
     read_journal,
 )
 from tuchanka.cluster.state_store.record import RAW_MARKER, TextRecord
-from tuchanka.manage.apply import changes, pending
+from tuchanka.manage.apply import changes
 from tuchanka.manage.moves import record as moves
 from tuchanka.migrations.folder import store_migration
 from tuchanka.migrations.open_changes import convert_open_changes
@@ -63,7 +63,7 @@ def read_resumed_state(folder: Path) -> dict:
             (kind, name, changes.read_note(folder, kind, name)) for kind in notes for name in notes[kind]
         ),
         "absent": changes.read_absent_node(folder),
-        "pending": pending.read_pending(folder),
+        "pending": changes.read_pending(folder),
         "updated": read_entry(folder, UpdateEntry("prod")).node,
         "link": link and astuple(link),
         "leaving": leaving and asdict(leaving),

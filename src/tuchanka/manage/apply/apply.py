@@ -19,7 +19,7 @@ from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.open_changes import OpenChange
 from tuchanka.cluster.recording import record_shared
 from tuchanka.cluster.state_store.journal import ApplyEntry, ApplyRun, RotationEntry
-from tuchanka.manage.apply import changes, pending, rotation
+from tuchanka.manage.apply import changes, rotation
 from tuchanka.manage.apply.acting import machines
 from tuchanka.manage.apply.acting.rebuild import has_lost_voter
 from tuchanka.manage.apply.acting.standby_limits import find_low_standbys, raise_limits
@@ -241,7 +241,7 @@ def _begin_change(deployment: Deployment, topology: Topology, text: str, plan: P
     change = changes.begin_change(deployment.path, (*plan.keys, *installed, *of_steps, *others), text)
     stamp_folder(deployment.path)
     if work.taken:
-        pending.record_pending(deployment.path, find_outdated_paths(plan, work.taken))
+        changes.record_pending(deployment.path, find_outdated_paths(plan, work.taken))
     return change
 
 
@@ -252,7 +252,7 @@ async def _end_change(deployment: Deployment, work: Work, change: ApplyRun) -> N
     changes.record_outcome(deployment.path, change, changes.DONE)
     changes.drop_notes(deployment.path)
     if not work.skips_updates:
-        pending.record_pending(deployment.path, {})
+        changes.record_pending(deployment.path, {})
 
 
 async def _wait_for_service(context: Context) -> None:

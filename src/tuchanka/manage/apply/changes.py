@@ -5,7 +5,7 @@ An unfinished change has left files of its topology on some machines. They count
 
 import getpass
 import os
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path, PurePosixPath
@@ -124,6 +124,26 @@ def read_absent_node(folder: Path) -> str:
 def record_absent_node(folder: Path, node: str) -> None:
     """Record the node that is out of its cluster; an empty name clears the record."""
     write_entry(folder, replace(read_entry(folder, ApplyEntry()), absent_node=node))
+
+
+def read_pending(folder: Path) -> Mapping[str, tuple[str, ...]]:
+    """Return machine → the files that ``apply`` has begun to update there, but may not have activated.
+
+    A file that is written differs no more, so a plan after an interruption would not show that its reload is missing.
+    """
+    return read_entry(folder, ApplyEntry()).pending_files
+
+
+def record_pending(folder: Path, paths: Mapping[str, Collection[str]]) -> None:
+    """Record machine → the files whose update is not yet activated, in place of the earlier record."""
+    pending = {machine: tuple(sorted(files)) for machine, files in paths.items() if files}
+    write_entry(folder, replace(read_entry(folder, ApplyEntry()), pending_files=pending))
+
+
+def clear_pending(folder: Path, machine: str, paths: Collection[str]) -> None:
+    """Remove these files from the machine's pending updates, since they are now written and activated."""
+    pending = read_pending(folder)
+    record_pending(folder, {**pending, machine: {*pending.get(machine, ())} - {*paths}})
 
 
 def read_note(folder: Path, kind: Noted, name: str) -> str:

@@ -16,7 +16,6 @@ from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.deployment.system import system_files
 from tuchanka.cluster.recording import read_shared_record
 from tuchanka.manage.apply import changes
-from tuchanka.manage.apply.pending import read_pending
 from tuchanka.manage.apply.planning import bare as bare_servers
 from tuchanka.manage.apply.planning.archive_place import inspect_place
 from tuchanka.manage.apply.planning.compare import (
@@ -68,7 +67,7 @@ async def plan_deployment(deployment: Lab | Servers, topology: Topology) -> Plan
         new=new,
         idle=idle,
         stamps={name: state.stamp for name, state in observed.items()},
-        unfinished={name: paths for name, paths in read_pending(deployment.path).items() if name in observed},
+        unfinished={name: paths for name, paths in changes.read_pending(deployment.path).items() if name in observed},
     )
     plan = await _add_obstacles(deployment, topology, earlier, observed, plan)
     plan = _add_reverts(deployment, topology, plan)

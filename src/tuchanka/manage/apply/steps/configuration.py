@@ -9,7 +9,7 @@ from tuchanka.base.waiting import apart, together
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.stack import find_primary_node, stack_of
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.manage.apply import changes, pending
+from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.acting import machines
 from tuchanka.manage.apply.acting.files import RELOAD_UNITS, activate_files, write_files
 from tuchanka.manage.apply.planning.membership import find_member_changes
@@ -102,7 +102,7 @@ class ReloadStack(FileStep, ClusterStep):
                 raise failures[0]
             for node in nodes:
                 await activate_files(node, topology, self.paths)
-                pending.mark_done(deployment.path, node.name, self.paths)
+                changes.clear_pending(deployment.path, node.name, self.paths)
                 await stack.wait_healthy(stable, cluster, note)
 
 
@@ -168,7 +168,7 @@ class RestartStack(FileStep, ClusterStep):
                 await write_files(deployment.machine(node), deployment.topology, self.paths)
                 await deployment.machine(node).run(RELOAD_UNITS.split())
                 await activate_files(deployment.machine(node), deployment.topology, self.paths)
-                pending.mark_done(deployment.path, node, self.paths)
+                changes.clear_pending(deployment.path, node, self.paths)
                 await absence.rejoin(note)
             changes.record_absent_node(deployment.path, "")
 

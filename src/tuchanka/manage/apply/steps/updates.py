@@ -9,7 +9,7 @@ from typing import override
 
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.manage.apply import pending
+from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.acting.files import activate_files, replace_in_force, reset_and_reload, write_files
 from tuchanka.manage.apply.acting.machines import add_packages
 from tuchanka.manage.apply.planning.migrating import find_migrations
@@ -169,7 +169,7 @@ class UpdatePrograms(FileStep, MachineStep):
         if any(path.startswith(LINK) for path in self.paths):
             await machine.run(["sh", "-e"], stdin=render_call("remove_unused_packages").encode())
             await remove_old_files(topology, machine)
-        pending.mark_done(applied.path, self.machine, self.paths)
+        changes.clear_pending(applied.path, self.machine, self.paths)
 
 
 class StopForUpdate(ClusterStep):
