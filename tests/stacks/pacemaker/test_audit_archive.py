@@ -53,7 +53,7 @@ def _asked(monkeypatch: pytest.MonkeyPatch) -> Asked:
         monkeypatch.setattr(audit, "archive_status", status)
         lab = Lab(StateFolder(Path("/nowhere")), EXAMPLE, FakeProvider())
         cluster = EXAMPLE.cluster("tuchanka2")
-        events = asyncio.run(audit.audit(lab, cluster, 1, Baseline(0.0), lambda _: False, audit_facts))
+        events = asyncio.run(audit.audit(lab, cluster, audit_facts, Baseline(0.0), 1, lambda _: False))
         (found,) = [event.found for event in events if isinstance(event, Audited)]
         archive = found.copies["krogan2"].archive
         assert archive is not None

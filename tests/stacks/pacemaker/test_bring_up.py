@@ -83,8 +83,8 @@ async def test_where_nothing_serves_the_power_is_cut_and_the_cluster_started_col
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
     made = world(tmp_path, monkeypatch, NOBODY)
-    state = await module.bring_up(made.lab, CLUSTER, Silent())
-    assert state.instance("krogan2").primary == A
+    await module.bring_up(made.lab, CLUSTER, Silent())
+    assert made.state.instance("krogan2").primary == A
     assert [step.machine for step in made.provider.steps if step.verb == "power_off"] == [A, B]
     assert all(made.provider.machine(node).on for node in (A, B))
 
@@ -101,8 +101,8 @@ async def test_an_old_primary_that_came_back_alone_is_compared_with_its_successo
         return plan
 
     monkeypatch.setattr(module.cold_start, "plan", compared)
-    state = await module.bring_up(made.lab, CLUSTER, Silent())
-    assert (made.started, state.instance("krogan2").primary) == (True, A)
+    await module.bring_up(made.lab, CLUSTER, Silent())
+    assert (made.started, made.state.instance("krogan2").primary) == (True, A)
     assert not [step for step in made.provider.steps if step.verb == "power_off"]
 
 
@@ -167,7 +167,8 @@ async def test_a_node_that_is_fenced_late_is_restored_too(tmp_path: Path, monkey
 
     monkeypatch.setattr(module, "restore_all", restore_all)
     monkeypatch.setattr(module, "wait_healthy", wait_healthy)
-    assert await module.bring_up(made.lab, CLUSTER, Silent()) == join_reports(CLUSTER, healthy())
+    await module.bring_up(made.lab, CLUSTER, Silent())
+    assert made.state == join_reports(CLUSTER, healthy())
     assert len(restored) == 2
 
 
@@ -184,7 +185,8 @@ async def test_a_failure_that_is_counted_late_is_forgotten_too(tmp_path: Path, m
 
     forgotten: list[ClusterState] = []
     monkeypatch.setattr(module, "forget_failures", forget)
-    assert await module.bring_up(made.lab, CLUSTER, Silent()) == good
+    await module.bring_up(made.lab, CLUSTER, Silent())
+    assert made.state == good
     assert len(forgotten) == 2
 
 

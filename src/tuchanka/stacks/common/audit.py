@@ -5,11 +5,12 @@ import contextlib
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Protocol
 
 from tuchanka.base.errors import DeadlineExceeded, MachineError, TuchankaError
 from tuchanka.base.waiting import paced, together
-from tuchanka.cluster.contract.audit import Unsettled
+from tuchanka.cluster.contract.audit import FinishAudit, Unsettled
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node, PowerLog, Watchdog
 from tuchanka.measure.events.facts import FEW_FILES, CopyFacts, NodeFacts
@@ -50,14 +51,15 @@ class Facts(Protocol):
         """Return what its output says; what it doesn't show is left out."""
 
 
-async def baseline(deployment: Deployment, cluster: Cluster, facts: Facts) -> Baseline:
-    """Look at the nodes of a healthy cluster, before the fault."""
+async def begin_audit(deployment: Deployment, cluster: Cluster, facts: Facts) -> FinishAudit:
+    """Read the nodes of a healthy cluster before a fault, and return the function that audits them afterwards."""
     t, wall = time.monotonic(), time.time()
-    return Baseline(t, wall, await _look(deployment, cluster, facts, since=wall, cut=wall - YOUNG_S))
+    nodes = await _look(deployment, cluster, facts, since=wall, cut=wall - YOUNG_S)
+    return partial(audit, deployment, cluster, facts, Baseline(t, wall, nodes))
 
 
 async def audit(
-    deployment: Deployment, cluster: Cluster, trial: int, before: Baseline, unsettled: Unsettled, facts: Facts
+    deployment: Deployment, cluster: Cluster, facts: Facts, before: Baseline, trial: int, unsettled: Unsettled
 ) -> tuple[Event, ...]:
     """Look at the nodes after the trial, when the cluster is healthy again; the events belong into the history.
 

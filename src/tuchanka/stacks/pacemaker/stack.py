@@ -1,18 +1,17 @@
 """Pacemaker's implementation of ``cluster.contract.stack.Stack``."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Literal
 
 from tuchanka.base.files import File
-from tuchanka.cluster.contract.audit import FinishAudit, Unsettled
+from tuchanka.cluster.contract.audit import FinishAudit
 from tuchanka.cluster.contract.fence import Fencer
-from tuchanka.cluster.contract.operate import Absence, Operation, Reconfigurer, Switch, Unfinished
-from tuchanka.cluster.contract.restore import ColdStart, PlannedStep, Purpose, Refill, Restore, Swap
+from tuchanka.cluster.contract.operate import Operation, Reconfigurer
+from tuchanka.cluster.contract.restore import Restore
 from tuchanka.cluster.contract.stack import Stack
-from tuchanka.cluster.deployment.model import Deployment, Lab
-from tuchanka.cluster.deployment.progress import Note, Progress
-from tuchanka.cluster.deployment.servers import Bare
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Note
 from tuchanka.machines.base import Node
 from tuchanka.node.events.rules import EventRule
 from tuchanka.stacks.common import on_duty
@@ -29,12 +28,21 @@ from tuchanka.topology.prediction import Prediction, Reaction
 from tuchanka.topology.types import Cluster, Topology
 
 # To look at a cluster takes none of these, and half of the time of ``status`` goes into imports.
-lazy from tuchanka.measure.events.kinds import Event
 lazy from tuchanka.stacks.common import audit
 lazy from tuchanka.stacks.pacemaker.observe import audit_facts
 lazy from tuchanka.stacks.pacemaker.operate import control, fence, planned_work, reconfigure, setup, switchover
 lazy from tuchanka.stacks.pacemaker.render import files, pcs
 lazy from tuchanka.stacks.pacemaker.restore import bring_up, from_archive, offers, repair, standalone
+
+
+class LazyMember[Member]:
+    """A class attribute that ``find`` looks up at each use, so that its module is not imported before."""
+
+    def __init__(self, find: Callable[[], Member]) -> None:
+        self._find = find
+
+    def __get__(self, instance: object, owner: type | None = None) -> Member:
+        return self._find()
 
 
 class Pacemaker:
@@ -44,24 +52,28 @@ class Pacemaker:
     event_rules: Sequence[EventRule] = EVENT_RULES
     plans_restores = True
     reinitialise = None
-
-    @property
-    def fencer(self) -> Fencer:
-        """Return the module that fences."""
-        return fence
-
-    @property
-    def reconfigurer(self) -> Reconfigurer:
-        """Return the module that changes a running cluster."""
-        return reconfigure
+    observe = staticmethod(observe)
+    fencer = LazyMember[Fencer](lambda: fence)
+    reconfigurer = LazyMember[Reconfigurer](lambda: reconfigure)
+    render_scripts = LazyMember(lambda: pcs.scripts)
+    setup = LazyMember(lambda: setup.set_up_cluster)
+    bring_up = LazyMember(lambda: bring_up.bring_up)
+    wait_healthy = LazyMember(lambda: control.wait_healthy)
+    plan_switchover = LazyMember(lambda: switchover.plan)
+    catch_up = LazyMember(lambda: switchover.make_ready)
+    switch_over = LazyMember(lambda: switchover.move)
+    restart = LazyMember(lambda: planned_work.restart)
+    plan_absence = LazyMember(lambda: planned_work.plan_absence)
+    end_planned_work = LazyMember(lambda: planned_work.take_back)
+    plan_standalone = LazyMember(lambda: standalone.plan)
+    plan_cold_start = LazyMember(lambda: offers.plan_cold_start)
+    plan_restore_all = LazyMember(lambda: offers.plan_all)
+    restore_all = LazyMember(lambda: offers.restore_all)
+    plan_swap = LazyMember(lambda: from_archive.PacemakerSwap)
 
     def render_files(self, topology: Topology, machine: str) -> Mapping[str, File]:
         """Render the files of a node, of the quorum device's server, or of a proxy."""
         return files.files_of(topology, machine) | render_proxy_files(topology, machine, "pacemaker")
-
-    def render_scripts(self, topology: Topology, cluster: Cluster) -> Mapping[str, str]:
-        """Return the pcs scripts."""
-        return pcs.scripts(topology, cluster)
 
     async def install(self, deployment: Deployment, machine: Node) -> None:
         """Give the nodes corosync's key, and the witness its certificate authority."""
@@ -74,17 +86,9 @@ class Pacemaker:
         ):
             await machine.put({files.COROSYNC_KEY: File(deployment.secrets().corosync_key, mode=0o400)})
 
-    async def setup(self, deployment: Lab | Bare, cluster: Cluster) -> None:
-        """Create a new cluster's PostgreSQL instances, certificates and CIB."""
-        await setup.set_up_cluster(deployment, cluster)
-
     def predict(self, topology: Topology, cluster: Cluster, reaction: Reaction) -> Prediction | None:
         """Predict the phases and duration of a reaction to a fault; ``None`` if it can't be predicted."""
         return predict(timing_of(topology, cluster), reaction)
-
-    async def bring_up(self, deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
-        """Power on, start and restore the nodes as needed, and wait until the cluster is healthy."""
-        await bring_up.bring_up(deployment, cluster, progress)
 
     async def start(self, deployment: Deployment, cluster: Cluster, note: Note) -> None:
         """Start the cluster on every node at once, and wait until it is healthy."""
@@ -96,24 +100,6 @@ class Pacemaker:
         if len(nodes) < len(cluster.nodes):
             await switchover.catch_up_without(deployment, cluster, [node.name for node in nodes], lambda _: None)
         await control.stop_nodes(cluster, nodes)
-
-    async def wait_healthy(self, deployment: Deployment, cluster: Cluster, note: Note) -> PacemakerState:
-        """Poll Pacemaker and PostgreSQL until the cluster is healthy."""
-        return await control.wait_healthy(deployment, cluster, note=note)
-
-    async def plan_switchover(
-        self, deployment: Deployment, cluster: Cluster, instance: Instance, to: str | None
-    ) -> Switch:
-        """Return the switchover to the node ``to``, or to the best standby; nothing is changed."""
-        return await switchover.plan(deployment, cluster, instance, to)
-
-    async def catch_up(self, deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
-        """Wait until the switchover's target has caught up, and run checkpoints to shorten the primary's stop."""
-        await switchover.make_ready(deployment, cluster, cluster.instance(switch.instance), switch, note)
-
-    async def switch_over(self, deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
-        """Move the primary by raising the target's promotion score, and wait until it has moved."""
-        await switchover.move(deployment, cluster, switch, note)
 
     async def put_in_standby(self, deployment: Deployment, cluster: Cluster, node: str) -> Operation:
         """Return an operation that switches the node's primaries over, then runs ``pcs node standby``."""
@@ -133,10 +119,6 @@ class Pacemaker:
         return partial(
             control.set_maintenance, deployment, cluster, wanted, await control.find_contact(deployment, cluster)
         )
-
-    async def observe(self, deployment: Deployment, cluster: Cluster, *, thorough: bool = False) -> PacemakerState:
-        """Ask Pacemaker, Corosync and PostgreSQL on every node."""
-        return await observe(deployment, cluster, thorough=thorough)
 
     def join_kept_reports(
         self, topology: Topology, cluster: Cluster, texts: Mapping[str, str]
@@ -159,60 +141,15 @@ class Pacemaker:
         state = await observe(deployment, cluster)
         return state.known and state.quorum.quorate and not state.node(node).online and not state.node(node).unclean
 
-    async def plan_standalone(self, deployment: Deployment, cluster: Cluster, node: str) -> Restore:
-        """Plan how the node's copies become primaries without Pacemaker."""
-        return await standalone.plan(deployment, cluster, node)
-
-    async def plan_cold_start(
-        self, deployment: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress
-    ) -> ColdStart | None:
-        """Plan which copies to promote, powering the machines on for that; ``None`` if no choice is needed."""
-        return await offers.plan_cold_start(deployment, cluster, purpose, progress)
-
     async def plan_restore(
         self, deployment: Deployment, cluster: Cluster, node: str, instance: str | None = None, *, force: bool = False
     ) -> Restore:
         """Plan the restore of one or all instances on a node; ``force`` may overwrite data no other copy has."""
         return await repair.RemoteRestorer(deployment, cluster, node, instance, force=force).offer()
 
-    async def plan_restore_all(
-        self, deployment: Deployment, cluster: Cluster, *, force: bool
-    ) -> tuple[PlannedStep, ...]:
-        """Return the restore steps for each node with a copy that doesn't stream; ``force`` allows data loss."""
-        return await offers.plan_all(deployment, cluster, force=force)
-
-    async def restore_all(
-        self, deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool, away: Sequence[str]
-    ) -> tuple[PlannedStep, ...]:
-        """Let the cluster settle, restore the failed nodes that aren't ``away``, and return the steps taken."""
-        return await offers.restore_all(deployment, cluster, progress, force=force, away=away)
-
-    async def restart(self, deployment: Deployment, cluster: Cluster, instance: Instance, node: str | None) -> None:
-        """Restart the instance on ``node``, or on all nodes, with ``pcs resource restart``."""
-        await planned_work.restart(deployment, cluster, instance, node)
-
-    async def plan_absence(self, deployment: Deployment, cluster: Cluster, node: str) -> Absence:
-        """Plan a switchover, then standby mode, then the stop of the cluster software on the node."""
-        return await planned_work.plan_absence(deployment, cluster, node)
-
-    async def end_planned_work(self, deployment: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
-        """End an unfinished standby, maintenance or restart without waiting; false if no node runs Pacemaker."""
-        return await planned_work.take_back(deployment, cluster, work, node)
-
-    def plan_swap(
-        self, deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], away: Sequence[str]
-    ) -> Swap:
-        """Return the steps that stop, promote and rebuild the instances around a recovery from the archive."""
-        return from_archive.PacemakerSwap(deployment, cluster, refills, away)
-
     async def begin_audit(self, deployment: Deployment, cluster: Cluster) -> FinishAudit:
         """Record the CIB, daemons and copies before a fault trial; return the function that audits them after."""
-        before = await audit.baseline(deployment, cluster, audit_facts)
-
-        async def finish(trial: int, unsettled: Unsettled) -> tuple[Event, ...]:
-            return await audit.audit(deployment, cluster, trial, before, unsettled, audit_facts)
-
-        return finish
+        return await audit.begin_audit(deployment, cluster, audit_facts)
 
 
 STACK: Stack = Pacemaker()

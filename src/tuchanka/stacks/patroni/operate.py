@@ -346,15 +346,14 @@ async def _disable(node: Node, names: Iterable[str]) -> None:
     )
 
 
-async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress) -> PatroniState:
+async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
     """Switch everything on, start what doesn't run, and wait until Patroni has repaired the rest."""
-    state = await observe(deployment, cluster)
-    if not list_problems(state, cluster):
-        return state
+    if not list_problems(await observe(deployment, cluster), cluster):
+        return
     with progress.step("start", cluster.name) as note:
         await start(deployment, cluster, note)
     with progress.step("healthy", cluster.name) as note:
-        return await repair(deployment, cluster, note)
+        await repair(deployment, cluster, note)
 
 
 async def restore(deployment: Deployment, cluster: Cluster, node: str, progress: Progress) -> None:
@@ -490,7 +489,7 @@ async def patronictl(by: Node, instance: Instance, command: str, *words: str, ti
 
 
 async def wait_healthy(
-    deployment: Deployment, cluster: Cluster, *, note: Note = lambda _: None, node: str | None = None
+    deployment: Deployment, cluster: Cluster, note: Note = lambda _: None, *, node: str | None = None
 ) -> PatroniState:
     """Return the state once the cluster, or just ``node``, is healthy; ``note`` is told what is still missing."""
     last: tuple[str, ...] = ("not checked yet",)

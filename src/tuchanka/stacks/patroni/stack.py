@@ -5,14 +5,13 @@ from functools import partial
 from typing import Literal
 
 from tuchanka.base.files import File
-from tuchanka.cluster.contract.audit import FinishAudit, Unsettled
-from tuchanka.cluster.contract.operate import Absence, Operation, Switch, Unfinished
+from tuchanka.cluster.contract.audit import FinishAudit
+from tuchanka.cluster.contract.operate import Absence, Operation, Switch
 from tuchanka.cluster.contract.restore import ColdStart, PlannedStep, Purpose, Refill, Restore, Swap
 from tuchanka.cluster.contract.stack import Stack
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.machines.base import Node
-from tuchanka.measure.events.kinds import Event
 from tuchanka.node.events.rules import EventRule
 from tuchanka.services.monitor import has_monitor
 from tuchanka.services.recorder import render_recorder_files
@@ -43,7 +42,13 @@ class Patroni:
     reinitialise = staticmethod(planned_work.reinitialise)
     setup = staticmethod(operate.setup)
     stop = staticmethod(operate.stop)
+    observe = staticmethod(operate.observe)
+    bring_up = staticmethod(operate.bring_up)
+    wait_healthy = staticmethod(operate.wait_healthy)
+    catch_up = staticmethod(planned_work.catch_up)
+    switch_over = staticmethod(planned_work.switch_over)
     restart = staticmethod(planned_work.restart)
+    end_planned_work = staticmethod(planned_work.take_back)
 
     def render_files(self, topology: Topology, machine: str) -> Mapping[str, File]:
         """Render the files of a node, of another member of etcd, or of a proxy."""
@@ -81,18 +86,10 @@ class Patroni:
         """Predict the phases and duration of a reaction to a fault; ``None`` if it can't be predicted."""
         return settings.predict(settings.settings_of(cluster), reaction)
 
-    async def bring_up(self, deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
-        """Power the machines on, start what is stopped, and wait until Patroni has made the cluster healthy."""
-        await operate.bring_up(deployment, cluster, progress)
-
     async def start(self, deployment: Deployment, cluster: Cluster, note: Note) -> None:
         """Start the cluster on every node at once, and wait until it is healthy."""
         await operate.start(deployment, cluster, note)
         await operate.wait_healthy(deployment, cluster, note=note)
-
-    async def wait_healthy(self, deployment: Deployment, cluster: Cluster, note: Note) -> PatroniState:
-        """Poll etcd and PostgreSQL until the cluster is healthy."""
-        return await operate.wait_healthy(deployment, cluster, note=note)
 
     async def plan_switchover(
         self, deployment: Deployment, cluster: Cluster, instance: Instance, to: str | None
@@ -100,14 +97,6 @@ class Patroni:
         """Return the switchover to the node ``to``, or to the best standby; nothing is changed."""
         state = await operate.observe(deployment, cluster, thorough=True)
         return planned_work.choose(state, instance, to)
-
-    async def catch_up(self, deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
-        """Wait until the standby has what the primary had; Patroni waits for the rest."""
-        await planned_work.catch_up(deployment, cluster, switch, note)
-
-    async def switch_over(self, deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
-        """Have Patroni move the primary to the switchover's target, and wait until it has moved."""
-        await planned_work.switch_over(deployment, cluster, switch, note)
 
     async def put_in_standby(self, deployment: Deployment, cluster: Cluster, node: str) -> Operation:
         """Return an operation that switches the node's primaries over, and stops Patroni on the node."""
@@ -126,10 +115,6 @@ class Patroni:
         return partial(
             planned_work.set_maintenance, deployment, cluster, wanted, await planned_work.running(deployment, cluster)
         )
-
-    async def observe(self, deployment: Deployment, cluster: Cluster, *, thorough: bool = False) -> PatroniState:
-        """Return the cluster's state from all nodes; ``thorough`` also checks that each copy could take over."""
-        return await operate.observe(deployment, cluster, thorough=thorough)
 
     def join_kept_reports(
         self, topology: Topology, cluster: Cluster, texts: Mapping[str, str]
@@ -187,10 +172,6 @@ class Patroni:
 
         return Absence(leave, partial(planned_work.take_out_of_standby, deployment, cluster, node))
 
-    async def end_planned_work(self, deployment: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
-        """End a node's standby, or the pause (a restart leaves nothing); false if Patroni runs on no node."""
-        return await planned_work.take_back(deployment, cluster, work, node)
-
     def plan_swap(
         self, deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], away: Sequence[str]
     ) -> Swap:
@@ -199,12 +180,7 @@ class Patroni:
 
     async def begin_audit(self, deployment: Deployment, cluster: Cluster) -> FinishAudit:
         """Record the DCS, daemons and copies before a fault trial; return the function that audits them after."""
-        before = await audit.baseline(deployment, cluster, audit_facts)
-
-        async def finish(trial: int, unsettled: Unsettled) -> tuple[Event, ...]:
-            return await audit.audit(deployment, cluster, trial, before, unsettled, audit_facts)
-
-        return finish
+        return await audit.begin_audit(deployment, cluster, audit_facts)
 
 
 STACK: Stack = Patroni()

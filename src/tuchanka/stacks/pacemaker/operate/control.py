@@ -139,9 +139,8 @@ async def start(deployment: Deployment, cluster: Cluster) -> None:
 async def wait_healthy(
     deployment: Deployment,
     cluster: Cluster,
-    *,
     note: Note = lambda _: None,
-    deadline_s: float = HEALTHY_S,
+    *,
     unless: Callable[[PacemakerState], object] = lambda _: False,
 ) -> PacemakerState:
     """Wait until the cluster is healthy, or ``unless`` is true of it; ``note`` is told what is still missing.
@@ -166,7 +165,7 @@ async def wait_healthy(
 
     return await wait_until(
         healthy,
-        deadline_s=deadline_s,
+        deadline_s=HEALTHY_S,
         interval_s=0.3,
         what=f"a healthy {cluster.name}",
         why_not=lambda: ", ".join(last),
@@ -174,9 +173,6 @@ async def wait_healthy(
         reached=lambda: reached,
         hint="run 'tuchanka status' for details",
     )
-
-
-DEADLINE_S = 120.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -231,7 +227,7 @@ async def put_in_standby(
     if not by.state.node(node).standby:
         await wait_for_node_slots(deployment, cluster, node, note)
         for switch in switchover.list_hand_overs(by.state, cluster, node):
-            await switchover.make_ready(deployment, cluster, cluster.instance(switch.instance), switch, note)
+            await switchover.make_ready(deployment, cluster, switch, note)
             await switchover.move(deployment, cluster, switch, note)
         await switchover.catch_up_without(deployment, cluster, [node], note)
         await by.machine.run(["pcs", "node", "standby", node])
@@ -244,7 +240,7 @@ async def take_out_of_standby(
     """End a node's standby through the contact ``by``, and return the state once the cluster is healthy."""
     if by.state.node(node).standby:
         await by.machine.run(["pcs", "node", "unstandby", node])
-    return await wait_healthy(deployment, cluster, note=note, deadline_s=DEADLINE_S)
+    return await wait_healthy(deployment, cluster, note=note)
 
 
 async def set_maintenance(
@@ -254,7 +250,7 @@ async def set_maintenance(
     if by.state.maintenance != (wanted == "on"):
         await by.machine.run(["pcs", "property", "set", f"maintenance-mode={str(wanted == 'on').lower()}"])
     if wanted == "off":
-        return await wait_healthy(deployment, cluster, note=note, deadline_s=DEADLINE_S)
+        return await wait_healthy(deployment, cluster, note=note)
     return await wait_for(
         deployment,
         cluster,
@@ -301,7 +297,7 @@ async def wait_for(
 
     return await wait_until(
         holds,
-        deadline_s=DEADLINE_S,
+        deadline_s=HEALTHY_S,
         interval_s=0.3,
         what=what,
         why_not=lambda: last,

@@ -93,6 +93,6 @@ async def _hand_over(
             continue
         switch = await switchover.plan(deployment, cluster, instance, None)
         with progress.step("switchover", f"→ {switch.target}") as note:
-            await switchover.make_ready(deployment, cluster, instance, switch, note)
+            await switchover.make_ready(deployment, cluster, switch, note)
             await switchover.move(deployment, cluster, switch, note)
             await control.wait_healthy(deployment, cluster, note=note)

@@ -224,11 +224,10 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
     return choose_standby(state, instance, to)
 
 
-async def make_ready(
-    deployment: Deployment, cluster: Cluster, instance: Instance, switch: Switch, note: Note
-) -> None:
+async def make_ready(deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
     """Let the target catch up (else ``SwitchoverRefused``), checkpoint both servers, and end stuck WAL clients."""
     await _catch_up(deployment, cluster, switch, note)
+    instance = cluster.instance(switch.instance)
     source, target = deployment.machine(switch.source), deployment.machine(switch.target)
     await checkpoint(source, instance.paths, instance.port)
     # A restartpoint writes nothing unless the standby has replayed a newer checkpoint.

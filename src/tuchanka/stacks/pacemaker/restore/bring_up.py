@@ -26,7 +26,7 @@ SETTLE_S = 60.0
 ATTEMPTS = 3
 
 
-async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress) -> PacemakerState:
+async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
     """Switch everything on, start what is stopped, restore what can't simply be started, and wait until healthy.
 
     Raises:
@@ -37,8 +37,7 @@ async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress)
     if not list_problems(state, cluster):
         if any(node.failures for node in state.nodes):  # Pacemaker has recovered the resource, and still counts
             await forget_failures(deployment, cluster)
-            return await observe(deployment, cluster)
-        return state
+        return
     if need_of(state, "up") == "time":
         state = await _settle_or_start_anew(deployment, cluster, progress)
     else:
@@ -57,7 +56,6 @@ async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress)
         if not _waits_for_us(state):
             break
         state = await settle(deployment, cluster, progress)
-    return state
 
 
 def _waits_for_us(state: PacemakerState) -> bool:

@@ -1,6 +1,6 @@
 """Restores and cold starts in the form in which any stack offers them: see ``cluster.contract.restore``."""
 
-from collections.abc import Collection
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -115,7 +115,7 @@ async def plan_all(deployment: Deployment, cluster: Cluster, *, force: bool) -> 
 
 
 async def restore_all(
-    deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool, away: Collection[str]
+    deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool, away: Sequence[str]
 ) -> tuple[PlannedStep, ...]:
     """Let the cluster settle, restore what doesn't stream then, and return the steps.
 
