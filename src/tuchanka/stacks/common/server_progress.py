@@ -1,9 +1,9 @@
 """The progress of a cluster's servers that start, stop, are copied or catch up, for waits that grow with the data."""
 
-from collections.abc import Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Hashable, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
-from tuchanka.base.waiting import together, while_progressing
+from tuchanka.base.waiting import together, wait_until, while_progressing
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.state import ClusterState
 from tuchanka.node.postgres.long_work import SERVER_STILL_S, Meter
@@ -11,6 +11,7 @@ from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster
 
 T = TypeVar("T")
+State = TypeVar("State", bound=ClusterState)
 
 
 def make_meter(deployment: Deployment, node: str, instances: Iterable[Instance]) -> Meter:
@@ -67,3 +68,41 @@ class ServerProgress:
         if node not in self._meters:
             self._meters[node] = make_meter(self._deployment, node, self._instances)
         return self._meters[node]
+
+
+async def wait_for_state(
+    deployment: Deployment,
+    cluster: Cluster,
+    observe: Callable[[Deployment, Cluster], Awaitable[State]],
+    list_missing: Callable[[State], Sequence[str]],
+    *,
+    what: str,
+    deadline_s: float,
+    interval_s: float,
+) -> State:
+    """Return the first observed state in which ``list_missing`` finds nothing.
+
+    Raises:
+        DeadlineExceeded: the cluster has made no progress for ``deadline_s``; the message says what is missing.
+    """
+    missing: Sequence[str] = ()
+    reached: Hashable = None
+    servers = ServerProgress(deployment, cluster)
+
+    async def observe_complete() -> State | None:
+        nonlocal missing, reached
+        state = await observe(deployment, cluster)
+        await servers.measure(state)
+        missing, reached = list_missing(state), state.reached
+        return None if missing else state
+
+    return await wait_until(
+        observe_complete,
+        deadline_s=deadline_s,
+        interval_s=interval_s,
+        what=what,
+        why_not=lambda: ", ".join(missing),
+        reached=lambda: reached,
+        remaining=servers.remaining,
+        hint="run 'tuchanka status' for details",
+    )

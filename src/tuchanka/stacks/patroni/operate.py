@@ -5,7 +5,7 @@ by itself. A cluster that is stopped stays so.
 """
 
 import re
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Literal
@@ -25,7 +25,7 @@ from tuchanka.node.postgres.trial_start import NOT_THE_DATA
 from tuchanka.node.postgres.work_state import Measurement
 from tuchanka.postgres.rewind import render_grants
 from tuchanka.stacks.common import instance as instances
-from tuchanka.stacks.common.server_progress import ServerProgress
+from tuchanka.stacks.common.server_progress import wait_for_state
 from tuchanka.stacks.patroni.etcd import go_on_alone, make_room
 from tuchanka.stacks.patroni.names import (
     AS_ETCD_CLIENT,
@@ -492,32 +492,16 @@ async def wait_healthy(
     deployment: Deployment, cluster: Cluster, note: Note = lambda _: None, *, node: str | None = None
 ) -> PatroniState:
     """Return the state once the cluster, or just ``node``, is healthy; ``note`` is told what is still missing."""
-    last: tuple[str, ...] = ("not checked yet",)
-    reached: Hashable = None
-    servers = ServerProgress(deployment, cluster)
 
-    async def healthy() -> PatroniState | None:
-        nonlocal last, reached
-        state = await observe(deployment, cluster)
-        if node is None:
-            last = tuple(problem.text for problem in list_problems(state, cluster))
-        else:
-            last = missing(state, node)
-        reached = state.reached
-        await servers.measure(state)
+    def list_missing(state: PatroniState) -> Sequence[str]:
+        lacks = [problem.text for problem in list_problems(state, cluster)] if node is None else missing(state, node)
         work = [work for seen in state.nodes if node in {None, seen.name} for work in seen.work]
-        note(Measurement(work[0]) if work else last[0] if last else "")
-        return None if last else state
+        note(Measurement(work[0]) if work else lacks[0] if lacks else "")
+        return lacks
 
-    return await wait_until(
-        healthy,
-        deadline_s=HEALTHY_S,
-        interval_s=0.5,
-        what=f"a healthy {cluster.name}" if node is None else f"the return of {node}",
-        why_not=lambda: ", ".join(last),
-        reached=lambda: reached,
-        remaining=servers.remaining,
-        hint="run 'tuchanka status' for details",
+    what = f"a healthy {cluster.name}" if node is None else f"the return of {node}"
+    return await wait_for_state(
+        deployment, cluster, observe, list_missing, what=what, deadline_s=HEALTHY_S, interval_s=0.5
     )
 
 

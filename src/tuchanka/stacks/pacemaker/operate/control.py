@@ -1,13 +1,12 @@
 """Starts and stops clusters, puts nodes in standby, and clusters in maintenance, and waits until that holds."""
 
-import contextlib
-from collections.abc import Callable, Hashable, Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Literal
 
 from tuchanka.base.errors import DeploymentError, MachineError, SwitchoverRefused
 from tuchanka.base.instance_paths import START_AGREED
-from tuchanka.base.waiting import together, wait_until
+from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.deployment.system import ENABLE
@@ -18,7 +17,7 @@ from tuchanka.machines.unattended import run_to_its_end
 from tuchanka.node.common import files as rejoin
 from tuchanka.node.common.files import ON_BOOT
 from tuchanka.node.postgres.long_work import wait_for_servers
-from tuchanka.stacks.common.server_progress import ServerProgress
+from tuchanka.stacks.common.server_progress import wait_for_state
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate import switchover
@@ -150,28 +149,16 @@ async def wait_healthy(
     Raises:
         DeadlineExceeded: it wasn't in time; the message says why not.
     """
-    last: tuple[str, ...] = ("not looked at yet",)
-    reached: Hashable = None
-    servers = ServerProgress(deployment, cluster)
 
-    async def healthy() -> PacemakerState | None:
-        nonlocal last, reached
-        state = await observe(deployment, cluster)
-        last, reached = tuple(problem.text for problem in list_problems(state, cluster)), state.reached
-        await servers.measure(state)
-        with contextlib.suppress(IndexError):
-            note(last[0])
-        return None if last and not unless(state) else state
+    def list_missing(state: PacemakerState) -> list[str]:
+        problems = [problem.text for problem in list_problems(state, cluster)]
+        if problems:
+            note(problems[0])
+        return [] if unless(state) else problems
 
-    return await wait_until(
-        healthy,
-        deadline_s=HEALTHY_S,
-        interval_s=0.3,
-        what=f"a healthy {cluster.name}",
-        why_not=lambda: ", ".join(last),
-        remaining=servers.remaining,
-        reached=lambda: reached,
-        hint="run 'tuchanka status' for details",
+    what = f"a healthy {cluster.name}"
+    return await wait_for_state(
+        deployment, cluster, observe, list_missing, what=what, deadline_s=HEALTHY_S, interval_s=0.3
     )
 
 
@@ -283,25 +270,12 @@ async def wait_for(
     deployment: Deployment, cluster: Cluster, missing: Callable[[PacemakerState], str], what: str, note: Note
 ) -> PacemakerState:
     """Wait until ``missing`` finds nothing in the cluster's state, as long as its servers make progress."""
-    last = "not looked at yet"
-    reached: Hashable = None
-    servers = ServerProgress(deployment, cluster)
 
-    async def holds() -> PacemakerState | None:
-        nonlocal last, reached
-        state = await observe(deployment, cluster)
-        await servers.measure(state)
-        last, reached = missing(state), state.reached
-        note(last)
-        return None if last else state
+    def list_missing(state: PacemakerState) -> list[str]:
+        text = missing(state)
+        note(text)
+        return [text] if text else []
 
-    return await wait_until(
-        holds,
-        deadline_s=HEALTHY_S,
-        interval_s=0.3,
-        what=what,
-        why_not=lambda: last,
-        remaining=servers.remaining,
-        reached=lambda: reached,
-        hint="run 'tuchanka status' for details",
+    return await wait_for_state(
+        deployment, cluster, observe, list_missing, what=what, deadline_s=HEALTHY_S, interval_s=0.3
     )
