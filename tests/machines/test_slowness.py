@@ -205,7 +205,10 @@ def test_patroni_waits_for_etcd_only_where_it_can_answer() -> None:
     def find(first: patroni.NodeReport, second: patroni.NodeReport) -> set[str]:
         return set(patroni.find_incomplete(test_reports.TOPOLOGY, test_reports.CLUSTER, {A: first, B: second}))
 
-    off, cut_off = patroni.NodeReport("off"), replace(standby, keys=None, etcds={address: False})
+    off, cut_off = (
+        patroni.NodeReport("off"),
+        replace(standby, keys=None, etcds={address: patroni.EtcdStatus(leads=False)}),
+    )
     rest = replace(primary, etcds={member: leads for member, leads in primary.etcds.items() if member != address})
     assert find(primary, standby) == find(rest, off) == find(rest, cut_off) == find(off, cut_off) == set()
     assert find(rest, replace(cut_off, etcds={}, addresses=())) == set()

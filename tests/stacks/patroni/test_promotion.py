@@ -18,7 +18,7 @@ from tuchanka.stacks.common.readiness import Inspected, read_places
 from tuchanka.stacks.patroni.names import InstanceNames
 from tuchanka.stacks.patroni.planned_work import choose
 from tuchanka.stacks.patroni.promotion import Race
-from tuchanka.stacks.patroni.reports import Store, read_report
+from tuchanka.stacks.patroni.reports import EtcdStatus, read_report
 from tuchanka.stacks.patroni.state import PatroniState
 
 HERE = "/postgresql-common/17-krogan2"
@@ -88,10 +88,10 @@ def test_a_standby_that_lacks_more_than_patroni_accepts_is_not_ready() -> None:
 
 
 def test_an_etcd_that_takes_no_writes_is_seen_before_the_primary_is_lost() -> None:
-    def state(store: Store) -> PatroniState:
-        return seen(*(replace(one, stores={"192.168.98.11": store}) for one in (PRIMARY, STANDBY)))
+    def state(status: EtcdStatus) -> PatroniState:
+        return seen(*(replace(one, etcds={**one.etcds, "192.168.98.11": status}) for one in (PRIMARY, STANDBY)))
 
-    full = state(Store(2 << 30, frozenset({"NOSPACE"})))
+    full = state(EtcdStatus(leads=True, size=2 << 30, alarms=frozenset({"NOSPACE"})))
     told = (
         "etcd rejects writes (alarm NOSPACE), so Patroni cannot promote a standby: "
         "run 'tuchanka restore tuchanka2' to free space"
@@ -99,10 +99,10 @@ def test_an_etcd_that_takes_no_writes_is_seen_before_the_primary_is_lost() -> No
     assert problems(full, CLUSTER) == (told,)
     assert why_not(full) == why_not(full, planned=True) == ["can't be promoted: etcd rejects writes"]
     assert {one.alarm.name for one in judge_alarms(measure_cluster(CLUSTER, full, {})) if one.on} >= {"EtcdFull"}
-    filling = state(Store(7 << 28))
+    filling = state(EtcdStatus(leads=True, size=7 << 28))
     assert problems(filling, CLUSTER)[0].startswith("etcd uses 1.8 GiB of its quota of 2.0 GiB")
     assert why_not(filling) == []
-    assert problems(state(Store(3 << 29)), CLUSTER) == ()
+    assert problems(state(EtcdStatus(leads=True, size=3 << 29)), CLUSTER) == ()
 
 
 def test_slots_that_patroni_would_drop_are_named() -> None:

@@ -13,7 +13,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.machines.base import Node
 from tuchanka.stacks.patroni.names import AS_ETCD_CLIENT, ETCD_CONFIG, ETCD_DATA, ETCDCTL, endpoints, members
-from tuchanka.stacks.patroni.reports import FILLING, QUOTA, QUOTA_OF, read_stores
+from tuchanka.stacks.patroni.reports import FILLING, QUOTA, QUOTA_OF, read_statuses
 from tuchanka.topology.types import Cluster
 
 START_S = 90.0
@@ -55,7 +55,7 @@ async def make_room(deployment: Deployment, cluster: Cluster, by: Node, note: No
             await by.run([*ETCDCTL, f"--endpoints={every}", "move-leader", successor])
         defrag = [*ETCDCTL, f"--endpoints={endpoint}", f"--command-timeout={DEFRAG_S:.0f}s", "defrag"]
         await by.run(defrag, timeout=DEFRAG_S)
-    used = max(store.size for store in read_stores(json.dumps(await _status(by, every))).values())
+    used = max(status.size for status in read_statuses(json.dumps(await _status(by, every))).values())
     here = {one["Endpoint"].rpartition(":")[0] for one in seen}
     for one in members(deployment.topology, cluster):
         if str(one.address) in here:

@@ -61,9 +61,10 @@ FILLING = 0.8
 
 
 @dataclass(frozen=True, slots=True)
-class Store:
-    """What a member of etcd says of its store: its size in bytes, and the alarms that are on, of any member."""
+class EtcdStatus:
+    """What a member of etcd says: whether it leads, its store's size in bytes, and the alarms of all members."""
 
+    leads: bool
     size: int = 0
     alarms: frozenset[str] = frozenset()
 
@@ -76,8 +77,8 @@ class NodeReport:
     node ``standby``. ``keys`` is what etcd has below ``NAMESPACE``, ``None`` if it doesn't answer. On adopted nodes,
     ``views`` maps an instance to the answer of Patroni's API, in place of ``keys``.
 
-    ``etcds`` maps the address of each answering etcd member to whether it leads, and ``stores`` to its store, which
-    may grow to ``quota`` bytes. ``leaderless``: a member reports that it has no leader.
+    ``etcds`` maps the address of each answering etcd member to its status; its store may grow to ``quota``
+    bytes. ``leaderless``: a member reports that it has no leader.
 
     Only a thorough report has ``inspected`` (by instance), the findings about the node's directories (``places``),
     and the ``unwatched`` instances, whose Patroni requires a watchdog and can't open it.
@@ -87,8 +88,7 @@ class NodeReport:
     silent: bool = False
     units: Mapping[str, str] = field(default_factory=dict)
     keys: Mapping[str, str] | None = None
-    etcds: Mapping[str, bool] = field(default_factory=dict)
-    stores: Mapping[str, Store] = field(default_factory=dict)
+    etcds: Mapping[str, EtcdStatus] = field(default_factory=dict)
     quota: int = QUOTA
     addresses: tuple[str, ...] = ()
     answers: Mapping[str, Answer] = field(default_factory=dict)
@@ -169,8 +169,7 @@ def read_report(text: str, power: PowerState = "on") -> NodeReport:
         is_api_late="api" in timed_out,
         units=_read_units(sections.get("units", "")),
         keys=read_keys(sections.get("keys", "")),
-        etcds={address: leads for status in statuses for address, leads in _read_leadership(status).items()},
-        stores={address: store for status in statuses for address, store in read_stores(status).items()},
+        etcds={address: status for text in statuses for address, status in read_statuses(text).items()},
         quota=int(quota) if quota.isdecimal() else QUOTA,
         addresses=tuple(re.findall(r"\binet ([0-9.]+)", sections.get("addresses", ""))),
         answers=read_answers(sections),
@@ -213,21 +212,12 @@ def read_keys(text: str) -> dict[str, str] | None:
     }
 
 
-def _read_leadership(text: str) -> dict[str, bool]:
-    """Return address → whether that member leads, from ``etcdctl endpoint status``; empty without an answer."""
-    with contextlib.suppress(ValueError, KeyError, TypeError):
-        statuses = {member["Endpoint"].rpartition(":")[0]: member["Status"] for member in json.loads(text)}
-        return {
-            address: status["header"]["member_id"] == status.get("leader") for address, status in statuses.items()
-        }
-    return {}
-
-
-def read_stores(text: str) -> dict[str, Store]:
-    """Return address → that member's store, from ``etcdctl endpoint status``; empty without an answer."""
+def read_statuses(text: str) -> dict[str, EtcdStatus]:
+    """Return address → that member's status, from ``etcdctl endpoint status``; empty without an answer."""
     with contextlib.suppress(ValueError, KeyError, TypeError):
         return {
-            member["Endpoint"].rpartition(":")[0]: Store(
+            member["Endpoint"].rpartition(":")[0]: EtcdStatus(
+                member["Status"]["header"]["member_id"] == member["Status"].get("leader"),
                 member["Status"].get("dbSize", 0),
                 frozenset(re.findall(r"alarm:([A-Z]+)", " ".join(member["Status"].get("errors", ())))),
             )
@@ -240,30 +230,29 @@ def read_stores(text: str) -> dict[str, Store]:
 class EtcdView:
     """What all nodes together have seen of etcd.
 
-    ``voters`` maps the machine of each configured member to its address. ``leads`` and ``stores`` have the addresses
+    ``voters`` maps the machine of each configured member to its address. ``statuses`` has the addresses
     of the members that answer. ``keys`` is ``None`` if no node could read them, or if the nodes disagree.
     """
 
     voters: Mapping[str, str]
-    leads: Mapping[str, bool]
-    stores: Mapping[str, Store]
+    statuses: Mapping[str, EtcdStatus]
     quota: int
     keys: Mapping[str, str] | None
 
     @property
     def alarms(self) -> list[str]:
         """The active alarms of all members, such as ``NOSPACE``; with any of them, etcd rejects writes."""
-        return sorted({alarm for store in self.stores.values() for alarm in store.alarms})
+        return sorted({alarm for status in self.statuses.values() for alarm in status.alarms})
 
     def list_silent_members(self) -> tuple[str, ...]:
         """Return the machines whose member does not answer; none if no member answers, since that proves nothing."""
-        return tuple(name for name, address in self.voters.items() if self.leads and address not in self.leads)
+        return tuple(name for name, address in self.voters.items() if self.statuses and address not in self.statuses)
 
     def describe_fullness(self) -> str:
         """Say why etcd rejects writes, or soon will; empty if it has enough space."""
         if self.alarms:
             return f"etcd rejects writes (alarm {', '.join(self.alarms)}), so Patroni cannot promote a standby"
-        largest = max((store.size for store in self.stores.values()), default=0)
+        largest = max((status.size for status in self.statuses.values()), default=0)
         if largest <= FILLING * self.quota:
             return ""
         return f"etcd uses {size(largest)} of its quota of {size(self.quota)}, beyond which Patroni cannot fail over"
@@ -274,8 +263,7 @@ def join_reports(topology: HasWitness, cluster: Cluster, reports: Mapping[str, N
     disagreement = _find_disagreement(cluster, reports)
     etcd = EtcdView(
         voters=voters(topology, cluster),
-        leads={address: leads for report in reports.values() for address, leads in report.etcds.items()},
-        stores={address: store for report in reports.values() for address, store in report.stores.items()},
+        statuses={address: status for report in reports.values() for address, status in report.etcds.items()},
         quota=min(report.quota for report in reports.values()),
         keys=None if disagreement else _choose_keys(cluster, reports),
     )
@@ -337,11 +325,11 @@ def _choose_keys(cluster: Cluster, reports: Mapping[str, NodeReport]) -> Mapping
 def _name_etcd_leader(cluster: Cluster, etcd: EtcdView) -> str | None:
     """Return the machine that leads etcd, or words for a leader that only a successful read proves; else ``None``."""
     for name, address in etcd.voters.items():
-        if etcd.leads.get(address):
+        if address in etcd.statuses and etcd.statuses[address].leads:
             return name
     if not etcd.voters:
         return cluster.found.dcs if cluster.found and etcd.keys else None
-    have_all_answered = etcd.leads.keys() >= {*etcd.voters.values()}
+    have_all_answered = etcd.statuses.keys() >= {*etcd.voters.values()}
     if etcd.keys is not None and have_all_answered:
         return "another member of etcd"  # a read needs a leader, and members come and go
     return None
@@ -396,9 +384,9 @@ def _join_node(
 def _join_quorum(cluster: Cluster, reports: Mapping[str, NodeReport], etcd: EtcdView) -> QuorumState:
     """Return etcd's quorum: a successful read proves it, and each member that answers counts as a vote."""
     is_quorate, expected, nodes = etcd.keys is not None, len(etcd.voters), {node.name for node in cluster.nodes}
-    voting = {name for name, address in etcd.voters.items() if address in etcd.leads}
+    voting = {name for name, address in etcd.voters.items() if address in etcd.statuses}
     witness = next((name for name in etcd.voters if cluster.witness and name not in nodes), None)
-    are_members_late = is_quorate and not etcd.leads  # etcd has answered a read, so they are not down
+    are_members_late = is_quorate and not etcd.statuses  # etcd has answered a read, so they are not down
     witness_votes = None if witness is None or are_members_late else witness in voting
     # An adopted member that is known only by a host name may run on any node.
     is_located = not cluster.found or all(name in nodes or re.fullmatch(r"[0-9.]+", name) for name in voting)
