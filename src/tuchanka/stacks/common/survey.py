@@ -18,7 +18,6 @@ from tuchanka.topology.values import SECRET_NAME, is_setting
 
 Table = dict[str, Any]
 ASK_S = 15
-"""How a note begins that tells of a gap."""
 SECTIONS = {"name": "uname -n", "user": "id -un", "addresses": "ip -4 -oneline address show scope global"}
 """Section → the shell command that shows it, on any server."""
 # Through a socket the settings of TCP show as 0.

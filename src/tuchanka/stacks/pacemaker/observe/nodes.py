@@ -3,7 +3,7 @@
 import shlex
 from functools import partial
 
-from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
+from tuchanka.base.errors import DeadlineExceeded, MachineError
 from tuchanka.base.sections import limited, side_by_side
 from tuchanka.cluster.deployment.asking import collect_reports, run_probes, why_silent
 from tuchanka.cluster.deployment.model import Deployment
@@ -81,7 +81,7 @@ async def ask_node(cluster: Cluster, machine: Node, stretch: int, *, thorough: b
     """Return a node's report, which says only "off" or "silent" if so; ``stretch`` multiplies the timeouts."""
     try:
         power = await machine.power_state() if isinstance(machine, Power) else "on"
-        watchdog = await watchdog_of(machine)
+        watchdog = await machine.watchdog() if isinstance(machine, Watchdog) else "unknown"
     except (MachineError, DeadlineExceeded):
         return NodeReport("on", "unknown", silent=True)
     if power == "off":
@@ -94,23 +94,11 @@ async def ask_node(cluster: Cluster, machine: Node, stretch: int, *, thorough: b
     return read_report(done.stdout, power, watchdog, cluster.node_names)
 
 
-async def watchdog_of(machine: Node) -> WatchdogState:
-    """Return the state of the machine's watchdog from its provider, or "unknown"."""
-    return await machine.watchdog() if isinstance(machine, Watchdog) else "unknown"
-
-
 async def observe(deployment: Deployment, cluster: Cluster, *, thorough: bool = False) -> PacemakerState:
     """Look at every node of the cluster at once and join what they show.
 
     ``thorough``: find out as well whether each copy would take over, which costs the nodes some time.
-
-    Raises:
-        DeploymentError: another stack keeps the cluster, so what asked for this can't be done with it.
     """
-    if cluster.stack != "pacemaker":
-        what = f"this operation is not supported on a {cluster.stack.capitalize()} cluster"
-        hint = "see docs/reference/patroni.md for the supported operations"
-        raise DeploymentError(what, where=cluster.name, hint=hint, code="unsupported")
     read = partial(ask_node, cluster, thorough=thorough)
     reports = await collect_reports(
         deployment.nodes(cluster), read, partial(find_incomplete, cluster), timeout=LOOK_S

@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
-from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError, SwitchoverRefused, UnknownName
+from tuchanka.base.errors import DeadlineExceeded, MachineError, SwitchoverRefused, UnknownName
 from tuchanka.base.waiting import paced, wait_until
 from tuchanka.cluster.contract.operate import Switch, make_switchover_refusal
 from tuchanka.cluster.deployment.model import Deployment
@@ -201,27 +201,24 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
     """Return the switchover that ``choose_standby`` picks, after any interrupted promotion has finished."""
     state: PacemakerState | None = None
 
-    async def has_primary() -> bool:
+    async def observe_decided() -> PacemakerState | None:
         nonlocal state
         state = await observe(deployment, cluster, thorough=True)
         # Without the cluster or its quorum no primary will come: what is to be said is said at once.
         is_hopeless = not (state.is_undetermined or (state.running and state.quorum.quorate))
-        return state.instance(instance.name).primary is not None or is_hopeless
+        return state if state.instance(instance.name).primary is not None or is_hopeless else None
 
     def describe_silence() -> str:
         return "the nodes gave no answer" if state is None or state.is_undetermined else "there is none"
 
-    await wait_until(
-        has_primary,
+    decided = await wait_until(
+        observe_decided,
         deadline_s=PRIMARY_S,
         interval_s=0.5,
         what=f"a primary of {instance.name}",
         why_not=describe_silence,
     )
-    if state is None:
-        hint = "run 'tuchanka status' for details"
-        raise DeploymentError("no node reported its state", where=cluster.name, hint=hint, code="state-unknown")
-    return choose_standby(state, instance, to)
+    return choose_standby(decided, instance, to)
 
 
 async def make_ready(deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
