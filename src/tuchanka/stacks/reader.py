@@ -1,8 +1,7 @@
-"""The interface for reading clusters that tuchanka did not create: a stack's optional module ``reader``."""
+"""The interface for reading clusters that tuchanka did not create: each stack's module ``reader``."""
 
 from collections.abc import Mapping, Sequence
 from importlib import import_module
-from importlib.util import find_spec
 from typing import Protocol
 
 from tuchanka.node.events.rules import EventRule
@@ -41,5 +40,4 @@ class Reader(Protocol):
 
 def readers() -> dict[str, Reader]:
     """Return stack → its reader."""
-    modules = {name: f"tuchanka.stacks.{name}.reader" for name in NAMES}
-    return {name: import_module(module) for name, module in modules.items() if find_spec(module)}
+    return {name: import_module(f"tuchanka.stacks.{name}.reader") for name in NAMES}

@@ -7,7 +7,7 @@ comparison reads the servers, so a run that was killed goes on from whatever is 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from importlib import import_module
-from typing import Literal, Protocol
+from typing import Literal
 
 from tuchanka.cluster.contract.configuration import Consequence
 from tuchanka.cluster.deployment.model import Deployment
@@ -44,11 +44,8 @@ class Comparison:
     refusals: tuple[tuple[str, str], ...] = ()
 
 
-class Compare(Protocol):
-    """The function of a stack."""
-
-    async def __call__(self, deployment: Deployment, cluster: Cluster, found: Topology) -> Comparison:
-        """Compare all nodes with the topology, and change nothing; ``found`` is what ``adopt`` would write now."""
+Compare = Callable[[Deployment, Cluster, Topology], Awaitable[Comparison]]
+"""Compares all nodes with the deployment, and changes nothing; the topology is what ``adopt`` would write now."""
 
 
 def find_comparer(cluster: Cluster) -> Compare:

@@ -1,13 +1,11 @@
 """How a stack takes over servers that already run, and lets go of them, without restarting any.
 
-A stack that supports ``data_from`` has a module ``stacks/NAME/single_server.py`` with these functions.
+Each stack has a module ``stacks/NAME/single_server.py`` with these functions.
 """
 
 from importlib import import_module
-from importlib.util import find_spec
-from typing import Any, Protocol
+from typing import Protocol
 
-from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.machines.base import Node
@@ -50,16 +48,6 @@ class Handover(Protocol):
 
 
 def handover_of(cluster: Cluster) -> Handover:
-    """Return that part of the cluster's stack.
-
-    Raises:
-        DeploymentError: the stack has none.
-    """
-    name = f"tuchanka.stacks.{cluster.stack}.single_server"
-    if find_spec(name) is None:
-        hint = "remove data_from, and copy the data with pg_dump"
-        what = f"{cluster.stack} can't take over a single server"
-        raise DeploymentError(what, where=cluster.name, hint=hint, code="unsupported")
-    found: Any = import_module(name)
-    handover: Handover = found
+    """Return that part of the cluster's stack."""
+    handover: Handover = import_module(f"tuchanka.stacks.{cluster.stack}.single_server")
     return handover

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 
-from tuchanka.base.errors import CommandFailed, DeploymentError, InputError, TuchankaError
+from tuchanka.base.errors import CommandFailed, DeploymentError, TuchankaError
 from tuchanka.base.waiting import apart
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.event_log import SHOW_LOG
@@ -112,8 +112,7 @@ async def read_failovers(
     deployment: Deployment, cluster: Cluster, since: float
 ) -> tuple[dict[str, dict[str, Entry]], list[TuchankaError]]:
     """Return instance → stages of its last failover after the Unix time ``since``, and errors of unread logs."""
-    if (reader := readers().get(cluster.stack)) is None:
-        raise InputError(f"the journals of {cluster.stack} can't be read", where=cluster.name)
+    reader = readers()[cluster.stack]
     rules = {
         instance.name: [rule for rule in reader.failover_rules(instance) if rule.point in JOURNAL_POINTS]
         for instance in cluster.instances

@@ -8,6 +8,7 @@ from tuchanka.base.instance_paths import REPLICATOR, SPARE_PGPASS, InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.configuration import configuration_of
+from tuchanka.cluster.contract.single_server import handover_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.node.postgres import pg_ctl, storage
 from tuchanka.node.postgres.base_backup import base_backup
@@ -24,10 +25,10 @@ ALTER = "select format('alter role %I password %L', rolname, '{1}') from pg_role
 IS_EMPTY = '{ [ ! -e "$1" ] || { ! mountpoint -q "$1" && [ -z "$(ls -A "$1/" 2>&1)" ]; }; }'
 
 
-async def setup(deployment: Deployment, instance: Instance, roles: str = "") -> None:
+async def setup(deployment: Deployment, instance: Instance) -> None:
     """Make all copies of the instance; every server is stopped, in good order, at the end.
 
-    ``roles`` are statements of the stack's own. An instance with ``data_from`` has its data, and is left alone.
+    An instance with ``data_from`` has its data, and is left alone.
     """
     if instance.data_from:
         return
@@ -41,9 +42,9 @@ async def setup(deployment: Deployment, instance: Instance, roles: str = "") -> 
     # For the setup alone: commits wait for no standby.
     await pg_ctl.start(home, paths, settings="-c synchronous_standby_names=")
     secrets = deployment.secrets()
-    await psql(
-        home, instance.port, replicator_sql(secrets.replication, paths.replicator) + roles, programs=paths.programs
-    )
+    roles = replicator_sql(secrets.replication, paths.replicator)
+    roles += handover_of(deployment.topology.cluster_of(instance.home)).render_roles(deployment, instance)
+    await psql(home, instance.port, roles, programs=paths.programs)
     for one in registry.sql(deployment.topology, instance, secrets.services):
         await psql(home, instance.port, one.statements, database=one.database, programs=paths.programs)
     await trust_new_instance(deployment, instance)

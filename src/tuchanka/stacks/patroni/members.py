@@ -13,6 +13,7 @@ from tuchanka.base.system_paths import PATHS
 from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node, make_ready
+from tuchanka.stacks.common import instance as instances
 from tuchanka.stacks.patroni import operate, revocation
 from tuchanka.stacks.patroni.names import (
     AS_ETCD_CLIENT,
@@ -53,7 +54,7 @@ async def make_instance(deployment: Deployment, instance: Instance) -> None:
     """Create all copies of a new instance, and delete etcd's keys of any earlier instance of that name."""
     for node in map(deployment.machine, instance.nodes):
         await node.run(["sh", "-ec", INCLUDE, "include", instance.paths.config], user="postgres")
-    await operate.make_instance(deployment, instance)
+    await instances.setup(deployment, instance)
     cluster = deployment.topology.cluster_with_instance(instance.name)
     by, _ = await _known(deployment, cluster)
     await by.run([*ETCDCTL, "del", "--prefix", f"{NAMESPACE}{InstanceNames(instance).scope}/"])

@@ -23,7 +23,6 @@ from tuchanka.machines.base import Node, Power, make_ready
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.trial_start import NOT_THE_DATA
 from tuchanka.node.postgres.work_state import Measurement
-from tuchanka.postgres.rewind import render_grants
 from tuchanka.stacks.common import instance as instances
 from tuchanka.stacks.common.server_progress import wait_for_state
 from tuchanka.stacks.patroni.etcd import go_on_alone, make_room
@@ -40,7 +39,6 @@ from tuchanka.stacks.patroni.names import (
     peers,
     units,
 )
-from tuchanka.stacks.patroni.render import REWIND
 from tuchanka.stacks.patroni.reports import NodeReport, find_incomplete, join_reports, read_report, report_script
 from tuchanka.stacks.patroni.state import PatroniState
 from tuchanka.topology.instance import Instance
@@ -110,19 +108,7 @@ async def setup(deployment: Lab | Bare, cluster: Cluster) -> None:
     """Power the nodes on, and create all copies of all instances, ready for Patroni to take them over."""
     nodes = deployment.nodes(cluster)
     await together(*map(make_ready, nodes))
-    await together(*(make_instance(deployment, instance) for instance in cluster.instances))
-
-
-async def make_instance(deployment: Deployment, instance: Instance) -> None:
-    """Create all copies of an instance, with the role that Patroni uses for pg_rewind."""
-    await instances.setup(deployment, instance, render_roles(deployment, instance))
-
-
-def render_roles(deployment: Deployment, instance: Instance) -> str:
-    """Return the statements that create the role by which Patroni rewinds."""
-    role = instance.paths.rewind_role
-    grants = render_grants(role)
-    return f"create role {role} with login password '{deployment.secrets().services[REWIND]}';\n{grants}"
+    await together(*(instances.setup(deployment, instance) for instance in cluster.instances))
 
 
 async def observe(deployment: Deployment, cluster: Cluster, *, thorough: bool = False) -> PatroniState:

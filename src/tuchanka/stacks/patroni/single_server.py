@@ -9,8 +9,10 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.machines.base import Node
 from tuchanka.node.postgres.psql import psql
+from tuchanka.postgres.rewind import render_grants
 from tuchanka.stacks.patroni import operate
 from tuchanka.stacks.patroni.names import ETCD, ETCD_DATA, InstanceNames, instances_on, members
+from tuchanka.stacks.patroni.render import REWIND
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster
 
@@ -19,7 +21,13 @@ DISABLE = """\
 export SYSTEMCTL_SKIP_SYSV=1
 for unit; do ! systemctl cat "$unit" > /dev/null 2>&1 || systemctl disable --quiet --now "$unit"; done
 """
-render_roles = operate.render_roles
+
+
+def render_roles(deployment: Deployment, instance: Instance) -> str:
+    """Return the statements that create the role by which Patroni rewinds."""
+    role = instance.paths.rewind_role
+    grants = render_grants(role)
+    return f"create role {role} with login password '{deployment.secrets().services[REWIND]}';\n{grants}"
 
 
 def is_release_too_old(instance: Instance, version_number: int) -> bool:

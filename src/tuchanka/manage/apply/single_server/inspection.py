@@ -7,7 +7,6 @@ from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.base.sections import read_sections, side_by_side
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.configuration import configuration_of
-from tuchanka.cluster.contract.single_server import handover_of
 from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.inherited import read_inheritance
 from tuchanka.cluster.deployment.model import Deployment
@@ -52,7 +51,6 @@ async def read_source(
     The record keeps ``replicas`` and ``prefixed_cluster`` as given, and omits the slots of those replicas.
     """
     cluster = topology.cluster_with_instance(instance.name)
-    handover_of(cluster)  # refuses a stack without it
     server = await read_single_server(
         system_of(topology), server_of(topology, str(instance.data_from)), instance.port
     )
