@@ -31,9 +31,7 @@ from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.stacks.common import replication_tls
 from tuchanka.stacks.patroni import (
     etcd_restart,
-    etcd_witness,
     lease,
-    new_authority,
     operate,
     planned_work,
     render,
@@ -119,10 +117,10 @@ class PatroniConfiguration:
     members: Members = membership
     succession: Succession = node_succession
     roles: Mapping[str, str] = MappingProxyType({REWINDER: render.REWIND})
-    move_vote = staticmethod(etcd_witness.move_vote)
-    dismiss_witness = staticmethod(etcd_witness.dismiss_witness)
+    move_vote = staticmethod(membership.move_vote)
+    dismiss_witness = staticmethod(membership.dismiss_witness)
     take_secrets = staticmethod(planned_work.start_anew)
-    take_authority = staticmethod(new_authority.take_authority)
+    take_authority = staticmethod(etcd_restart.take_authority)
     restart_in_place = staticmethod(planned_work.restart)
 
     async def renew_witness(self, deployment: Deployment, cluster: Cluster, *, is_shared: bool) -> None:

@@ -4,7 +4,7 @@ Source: etcd, "Runtime reconfiguration". Its members change one at a time, so th
 """
 
 import json
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -13,6 +13,7 @@ from tuchanka.base.system_paths import PATHS
 from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node, make_ready
+from tuchanka.services.base import ETCD_KEY, PATRONI_CA, PATRONI_CERTIFICATE
 from tuchanka.stacks.common import instance as instances
 from tuchanka.stacks.patroni import operate, revocation
 from tuchanka.stacks.patroni.names import (
@@ -147,3 +148,19 @@ async def dismiss(cluster: Cluster, node: Node) -> None:
     await operate.stop_copies(node, instances_on(cluster, node.name))
     await end_etcd(node)
     await node.run(["sh", "-c", f"rm -f {SECRETS} {PATHS.home}/[0-9][0-9]-*.pgpass"])
+
+
+async def move_vote(
+    deployment: Deployment, cluster: Cluster, witness: Node, write_voters: Callable[[], Awaitable[None]]
+) -> None:
+    """Add the topology's witness to etcd, and remove the former witness, whose ID etcd never admits again."""
+    await write_voters()
+    await regroup(deployment, cluster, (), ())
+    await witness.run(["sync", "--file-system", "/etc"])
+
+
+async def dismiss_witness(deployment: Deployment, witness: Node) -> None:
+    """Stop etcd on a former witness, and remove its data, its configuration and its key."""
+    await end_etcd(witness)
+    files = etcd_files(deployment.topology, witness.name)
+    await witness.run(["rm", "-f", ETCD_KEY, PATRONI_CA, PATRONI_CERTIFICATE, *files])
