@@ -32,7 +32,6 @@ INDEPENDENT = {
     "manage/adopt/apply.py EARLIER_S": "waits for a change of files or of the CIB",
     "node/rejoin/healer.py SEALED_S": "waits until killed processes have freed their memory",
     "stacks/common/replacing.py REPLACE_S": "replaces configuration files",
-    "stacks/pacemaker/adopt/adjust.py 5 * SETTLE_S": "changes the CIB in maintenance mode",
     "manage/install/machines.py PREPARE_S": "prepares a machine that has no data",
     "manage/operations/reboot.py 60 * BOOT_MINUTES": "a reboot, after the servers were stopped",
     "stacks/pacemaker/configuration.py 5 * SETTLE_S": "changes the CIB in maintenance mode",

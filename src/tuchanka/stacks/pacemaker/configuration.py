@@ -224,8 +224,7 @@ class PacemakerConfiguration:
             patch = await _patch(deployment, cluster, node, patch.bans)
         if patch.exchanged:  # it knows nothing of the refresh, and announces a restart
             return
-        said = await node.run(["sh", "-ec", SIMULATE, "crm_simulate"], stdin=patch.archive)
-        for action, resource in cib.actions(said.stdout):
+        for action, resource in await patch.simulate(node):
             if not is_foreseen(action, resource, cluster, keys):
                 what = (
                     f"with the new CIB Pacemaker would {action.lower()} {resource}, which the plan does not include"
@@ -244,18 +243,14 @@ class PacemakerConfiguration:
         patch = await _patch(deployment, cluster, node, keys)
         if patch.bans:
             first = await _patch(deployment, cluster, node, patch.bans)
-            await node.run(["sh", "-ec", PATCH, "cibadmin"], stdin=first.archive, timeout=2 * SETTLE_S)
+            await first.apply(node)
             await self.try_shared(deployment, cluster, keys)
             patch = await _patch(deployment, cluster, node, keys)
         if clones := sorted(name for name in patch.gone if name.endswith("-clone")):
             stop = node.run(["sh", "-ec", DISABLE, "crm_resource", *clones], timeout=UNLIMITED_S)
             await watch_servers(deployment, cluster.instances, stop, what="the stop of the removed instances")
             patch = await _patch(deployment, cluster, node, keys)
-        if patch.exchanged:
-            await node.run(["sh", "-ec", f"umask 077; cat > {BOTH_CIBS}", "cibadmin"], stdin=patch.archive)
-            await run_to_its_end(node, "cibadmin", EXCHANGE, [BOTH_CIBS, *patch.exchanged], 5 * SETTLE_S)
-        else:
-            await node.run(["sh", "-ec", PATCH, "cibadmin"], stdin=patch.archive, timeout=2 * SETTLE_S)
+        await patch.apply(node, patch.exchanged)
 
     async def raise_limits(
         self, deployment: Deployment, instance: Instance, node: str, limits: Mapping[str, int]
@@ -316,6 +311,18 @@ class Patch:
     def gone(self) -> set[str]:
         """The names of the resources that the patch removes."""
         return cib.resources(self.old).keys() - cib.resources(self.new).keys()
+
+    async def simulate(self, node: Node) -> list[tuple[str, str]]:
+        """Return each action that Pacemaker would take with the new CIB, and its resource; nothing is changed."""
+        return cib.actions((await node.run(["sh", "-ec", SIMULATE, "crm_simulate"], stdin=self.archive)).stdout)
+
+    async def apply(self, node: Node, exchanged: Sequence[str] = ()) -> None:
+        """Patch the live CIB. The ``exchanged`` clones get their new agent even if the caller is killed."""
+        if exchanged:
+            await node.run(["sh", "-ec", f"umask 077; cat > {BOTH_CIBS}", "cibadmin"], stdin=self.archive)
+            await run_to_its_end(node, "cibadmin", EXCHANGE, [BOTH_CIBS, *exchanged], 5 * SETTLE_S)
+        else:
+            await node.run(["sh", "-ec", PATCH, "cibadmin"], stdin=self.archive, timeout=2 * SETTLE_S)
 
 
 async def _patch(deployment: Deployment, cluster: Cluster, node: Node, keys: Collection[str]) -> Patch:

@@ -23,7 +23,6 @@ from tuchanka.cluster.contract.adopted import Adjustment, Comparison, describe_c
 from tuchanka.cluster.contract.configuration import name_files
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node
-from tuchanka.machines.unattended import run_to_its_end
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.slots.timeouts import DEFAULT_MS, SERVER_TIMEOUT_MS, SET_ROLE_DEFAULT
 from tuchanka.stacks.common.replacing import keep_file_of_postgres, keep_output, replace_files
@@ -33,7 +32,7 @@ from tuchanka.stacks.pacemaker.adopt import editing, installed
 from tuchanka.stacks.pacemaker.adopt.cib import read_cib
 from tuchanka.stacks.pacemaker.adopt.corosync import read_corosync
 from tuchanka.stacks.pacemaker.adopt.tools import Tools, clone_of
-from tuchanka.stacks.pacemaker.configuration import BOTH_CIBS, EXCHANGE, PATCH, SETTLE_S, SIMULATE, Patch
+from tuchanka.stacks.pacemaker.configuration import SETTLE_S, Patch
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
 from tuchanka.stacks.pacemaker.operate import control
 from tuchanka.stacks.pacemaker.operate.members import RELOAD
@@ -232,14 +231,11 @@ async def _find_side_effects(machine: Node, change: CibChange) -> list[tuple[str
     The actions for the old CIB are subtracted, because its missing secrets alone cause restarts. The exchange of
     agents is not simulated, because the scheduler would announce a restart that does not happen.
     """
-
-    async def simulate(text: str) -> set[tuple[str, str]]:
-        done = await machine.run(["sh", "-ec", SIMULATE, "crm_simulate"], stdin=Patch(change.old, text).archive)
-        return {*cib.actions(done.stdout)}
-
+    with_new = await Patch(change.old, change.timeouts).simulate(machine)
+    with_old = await Patch(change.old, change.old).simulate(machine)
     return [
         (f"with the new CIB Pacemaker would {action.lower()} {resource}", "check your own constraints")
-        for action, resource in sorted(await simulate(change.timeouts) - await simulate(change.old))
+        for action, resource in sorted({*with_new} - {*with_old})
     ]
 
 
@@ -256,12 +252,7 @@ async def _write_cib(
     for what, hint in await _find_side_effects(machine, change):
         raise DeploymentError(what, where=cluster.name, hint=hint)
     await keep_output(machine, backup_directory, "cib.xml", "cibadmin", "--query")
-    archive = Patch(change.old, change.agents).archive
-    if change.exchanged:
-        await machine.run(["sh", "-ec", f"umask 077; cat > {BOTH_CIBS}", "cibadmin"], stdin=archive)
-        await run_to_its_end(machine, "cibadmin", EXCHANGE, [BOTH_CIBS, *change.exchanged], 5 * SETTLE_S)
-    else:
-        await machine.run(["sh", "-ec", PATCH, "cibadmin"], stdin=archive, timeout=2 * SETTLE_S)
+    await Patch(change.old, change.agents).apply(machine, change.exchanged)
     await control.wait_healthy(deployment, cluster)
 
 
