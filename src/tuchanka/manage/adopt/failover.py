@@ -3,7 +3,6 @@
 import json
 import re
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 
@@ -13,7 +12,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.event_log import SHOW_LOG
 from tuchanka.machines.base import Node
 from tuchanka.machines.providers.machine import plain
-from tuchanka.measure.events.journal import JOURNAL_POINTS, MONITOR, PROMOTION_DONE, TOKEN_LOST, VIP_UP
+from tuchanka.measure.events.journal import JOURNAL_POINTS, MONITOR, PROMOTION_DONE, TOKEN_LOST, VIP_UP, Entry
 from tuchanka.node.events.log import parse_events
 from tuchanka.node.events.rules import STEP, EventRule, join_messages
 from tuchanka.stacks.reader import readers
@@ -21,16 +20,6 @@ from tuchanka.topology.types import Cluster
 
 CAUSE_S, NEAR_S = 300, 30
 """How long before a promotion its cause is looked for; and what belongs to it without one, or after it."""
-
-
-@dataclass(frozen=True, slots=True)
-class Entry:
-    """A line of a node's journal; ``t`` in seconds since 1970, by that node's clock."""
-
-    t: float
-    node: str
-    unit: str
-    message: str
 
 
 def last_failover(entries: Iterable[Entry], rules: Sequence[EventRule]) -> dict[str, Entry]:

@@ -73,6 +73,16 @@ class Line(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
+class Entry:
+    """A line of a node's journal; ``t`` in seconds since 1970, by that node's clock."""
+
+    t: float
+    node: str
+    unit: str
+    message: str
+
+
+@dataclass(frozen=True, slots=True)
 class Fencing:
     """One request to fence ``target``, by the node ``by``.
 

@@ -20,9 +20,10 @@ from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.stack import journal_rules, stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.state import PairState
-from tuchanka.manage.adopt.failover import Entry, read_failovers
+from tuchanka.manage.adopt.failover import read_failovers
 from tuchanka.manage.operations.losses import find_losses
 from tuchanka.measure.events.history import FILE
+from tuchanka.measure.events.journal import Entry
 from tuchanka.postgres.lost_commits import Loss
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import moment_of, settings

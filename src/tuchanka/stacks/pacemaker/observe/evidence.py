@@ -2,10 +2,9 @@
 
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 
 from tuchanka.base.system_paths import PATHS
-from tuchanka.measure.events.journal import Fencing, fencings
+from tuchanka.measure.events.journal import Entry, Fencing, fencings
 from tuchanka.stacks.pacemaker.observe.event_rules import FENCINGS
 
 SHOWN = 3
@@ -13,20 +12,10 @@ SHOWN = 3
 LINE = re.compile(r"(?P<t>\d+\.\d+) (?P<node>\S+) (?P<unit>[^\s\[:]+)(?:\[\d+\])?: (?P<message>.*)")
 
 
-@dataclass(frozen=True, slots=True)
-class Written:
-    """A line of ``journalctl --output=short-unix``."""
-
-    t: float
-    node: str
-    unit: str
-    message: str
-
-
 def recent_fencings(texts: Iterable[str]) -> tuple[Fencing, ...]:
     """Return the last fencings that the nodes' journals tell of, the oldest first; times in seconds since 1970."""
     lines = [
-        Written(float(match["t"]), match["node"], match["unit"], match["message"])
+        Entry(float(match["t"]), match["node"], match["unit"], match["message"])
         for text in texts
         for match in map(LINE.fullmatch, text.splitlines())
         if match
