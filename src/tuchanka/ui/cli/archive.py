@@ -32,7 +32,7 @@ from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster
 from tuchanka.ui.cli.context import call_of, tell
 from tuchanka.ui.cli.options import settings
-from tuchanka.ui.cli.output import show, show_json, sure
+from tuchanka.ui.cli.output import show, show_json, show_result, sure
 from tuchanka.ui.cli.progress import MaxRate, TerminalProgress
 
 archive_app = typer.Typer(no_args_is_help=True, help="Manage the WAL archive, backups and point-in-time recovery.")
@@ -160,7 +160,8 @@ def archive_backup(
     node = run(find_primary_node(deployment, cluster, kept))
     kind: pgbackrest.Kind = "full" if full else "diff"
     if dry_run:
-        show(f"would take a {kind} backup of {instance} on {node}")
+        planned = {"instance": instance, "by": node, "kind": kind}
+        show_result(context, planned, f"would take a {kind} backup of {instance} on {node}")
         return
     with TerminalProgress() as progress:
         made = run(archive.back_up(deployment, kept, node, kind, progress, repository))
@@ -184,7 +185,7 @@ def archive_begin(context: typer.Context, instance: OneInstance, dry_run: DryRun
         primary = run(find_primary_node(deployment, cluster, kept))
         action = f"begin a new archive for {instance}; PITR can't reach the time before its first backup"
         if dry_run:
-            show(f"would {action}")
+            show_result(context, {"instance": instance, "path": None}, f"would {action}")
             return
         sure(action, yes=yes)
         with TerminalProgress() as progress:
@@ -213,6 +214,7 @@ def archive_verify(context: typer.Context, instance: AnyInstance = None) -> None
                 show(Text(f"{name}: {line}", "red"))
     if any(damaged.values()) and settings(context).json:
         show_json([{"instance": name, "damaged": lines} for name, lines in damaged.items()])
+        tell(failed)
         raise typer.Exit(1)
     _print(context, seen, failed)
     if any(damaged.values()):
@@ -305,7 +307,11 @@ def _restore_aside(
         with TerminalProgress() as progress:
             point = run(archive.plan_aside(deployment, instance, target, aside, progress, dry_run=True, path=path))
         _tell_point(instance, point)
-        show(f"would restore {instance.name} up to {target} to a temporary server on {aside.node}, port {aside.port}")
+        line = (
+            f"would restore {instance.name} up to {target} to a temporary server on {aside.node}, port {aside.port}"
+        )
+        planned = asdict(replace(aside, postgresql=point.version)) | point.summarize() if point else asdict(aside)
+        show_result(context, planned, line)
         return
     with TerminalProgress() as progress:
         result = run(archive.restore_aside(deployment, instance, target, aside, progress, path=path))
@@ -336,13 +342,14 @@ def _restore_all(
     """Plan a PITR that replaces the instance's data; print the steps, or confirm and run them."""
     with TerminalProgress() as progress:
         plan = run(recovery.plan_point_in_time(deployment, instance, target, options, progress, dry_run=dry_run))
-    steps = plan.steps
-    _tell_point(instance, plan.points.get(instance.name))
+    steps, point = plan.steps, plan.points.get(instance.name)
+    _tell_point(instance, point)
     for line in plan.outside:
         typer.echo(f"{instance.name}: {line}", err=True)
     if dry_run:
-        for number, step in enumerate(steps, 1):
-            show(f"{number}. {step.text}")
+        end = point.summarize() if point else {}
+        planned = [asdict(step) | (end if step.action == "refill" else {}) for step in steps]
+        show_result(context, planned, *(f"{number}. {step.text}" for number, step in enumerate(steps, 1)))
         return
     sure(f"{steps[0].text} and set {instance.name} back to {target}; this discards {plan.discards}", yes=yes)
     with TerminalProgress() as progress:

@@ -19,6 +19,7 @@ from rich.text import Text
 
 from tuchanka.base.errors import InputError
 from tuchanka.base.findings import Finding
+from tuchanka.ui.cli.options import settings
 
 READABLE = 20
 """Characters of a line that still reads well; text that has fewer beside other columns is shown below them."""
@@ -131,6 +132,15 @@ def show(what: RenderableType) -> None:
 def show_json(value: Any) -> None:
     """Print a value as indented JSON on standard output."""
     _Console(highlight=False, soft_wrap=True, markup=False).print(json.dumps(value, indent=1, default=str))
+
+
+def show_result(context: typer.Context, data: Any, *lines: RenderableType) -> None:
+    """Print a command's result: ``data`` with ``--json``, and otherwise the ``lines``."""
+    if settings(context).json:
+        show_json(data)
+    else:
+        for line in lines:
+            show(line)
 
 
 def dump_state(state: Any) -> dict[str, Any]:

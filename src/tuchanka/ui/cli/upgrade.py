@@ -19,7 +19,7 @@ from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.moves import show_comparison
 from tuchanka.ui.cli.operations import words
 from tuchanka.ui.cli.options import settings
-from tuchanka.ui.cli.output import show, show_json, sure
+from tuchanka.ui.cli.output import show, show_json, show_result, sure
 from tuchanka.ui.cli.progress import MaxRate, TerminalProgress
 
 NO_WAY_BACK = (
@@ -65,7 +65,7 @@ def upgrade(
         elif dry_run:
             with TerminalProgress() as progress:
                 run(upgrading.check_online(deployment, request, progress))
-            show(f"{instance} can be upgraded to {to} online")
+            show_result(context, {"instance": instance, "to": to}, f"{instance} can be upgraded to {to} online")
         else:
             _online(context, deployment, request)
 
@@ -82,7 +82,8 @@ def _by_link(
         show(f"pg_upgrade doesn't migrate from {old}: {', '.join(plan.lost)}")
     if dry_run:
         run(upgrading.drop_link(deployment, plan))
-        show(f"{name} can be upgraded from {old} to {to}, on {plan.upgrade.node}")
+        line = f"{name} can be upgraded from {old} to {to}, on {plan.upgrade.node}"
+        show_result(context, {"instance": name, "from": old, "to": to}, line)
         return
     try:
         sure(NO_WAY_BACK.format(name=name, old=old, new=to), yes=yes or plan.upgrade.begun)
