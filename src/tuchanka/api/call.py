@@ -7,6 +7,7 @@ from pathlib import Path
 
 from tuchanka.base.errors import NotConfirmed
 from tuchanka.cluster.deployment.progress import Progress, Silent
+lazy from tuchanka.machines.slowness import STRETCHES, wait_for_slow_machines
 
 LIVE_VIEWS = frozenset({"mon", "metrics", "serve"})
 """The commands that look again and again, and so wait for no slow machine."""
@@ -64,8 +65,6 @@ class Call:
 
     def allow_slow_machines(self) -> None:
         """Wait for slow machines until the call ends, for as long as suits the command."""
-        from tuchanka.machines.slowness import STRETCHES, wait_for_slow_machines  # noqa: PLC0415 - help starts sooner
-
         if self.command not in LIVE_VIEWS:
             stretches = STRETCHES[:1] if self.command in REPORTS else STRETCHES
             self.resources.enter_context(wait_for_slow_machines(stretches, self.frontend.inform))

@@ -1,9 +1,8 @@
 """``Deployment``, whose methods both Python programs and the commands call, and the conversion of their results.
 
-Each method imports its own work, so that a command loads only what it needs.
+The imports are lazy, so that a command loads only what it needs.
 """
 
-# ruff: noqa: PLC0415
 from __future__ import annotations
 
 import math
@@ -12,7 +11,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from os import PathLike
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal, TypeVar
+from typing import Literal, TypeVar
 
 from tuchanka.api import results
 from tuchanka.api.call import Call
@@ -21,18 +20,22 @@ from tuchanka.api.running import run
 from tuchanka.base.errors import NotConfirmed, UnknownName
 from tuchanka.machines import logbook
 from tuchanka.postgres.prewarm import PREWARM_S
-
-if TYPE_CHECKING:
-    from tuchanka.api.applying import ApplyResult, Reviewer
-    from tuchanka.api.events import Listener
-    from tuchanka.api.operating import RestoreResult
-    from tuchanka.api.planning import Proposal
-    from tuchanka.api.watching import Seen
-    from tuchanka.cluster.contract.operate import Switch
-    from tuchanka.cluster.contract.restore import PlannedStep
-    from tuchanka.cluster.state import InstanceState
-    from tuchanka.manage.apply.planning.model import Difference
-    from tuchanka.manage.operations.outage import Gap, Watched
+lazy from tuchanka.api.applying import ApplyOptions, ApplyResult, Reviewer, apply_changes
+lazy from tuchanka.api.events import EventFrontend, Listener
+lazy from tuchanka.api.injecting import heal_faults, inject_fault
+lazy from tuchanka.api.labs import bring_up_clusters, destroy_lab
+lazy from tuchanka.api.operating import RestoreResult, restore_target, switch_primary
+lazy from tuchanka.api.planning import Proposal, plan_changes
+lazy from tuchanka.api.watching import Seen, watch_clusters
+lazy from tuchanka.api.workers import run_async, run_in_worker
+lazy from tuchanka.cluster.contract.operate import Switch
+lazy from tuchanka.cluster.contract.restore import PlannedStep
+lazy from tuchanka.cluster.state import InstanceState
+lazy from tuchanka.manage.apply import words
+lazy from tuchanka.manage.apply.planning.model import Difference
+lazy from tuchanka.manage.install.renewal import Renewable
+lazy from tuchanka.manage.operations.outage import Gap, Watched, watch_outage
+lazy from tuchanka.node.postgres.work_unit import limit_rate, parse_rate
 
 T = TypeVar("T")
 
@@ -118,10 +121,6 @@ class Deployment:
         """Return ``work(call)``: for a command directly, otherwise in a worker thread with a new call and a log."""
         if self._command is not None:
             return work(self._command)
-        from tuchanka.api.events import EventFrontend
-        from tuchanka.api.workers import run_in_worker
-        from tuchanka.node.postgres.work_unit import limit_rate, parse_rate
-
         frontend = EventFrontend(self._on_event, confirm)
         call = Call(self._lab, self._topology, command, command, self._without_majority, frontend=frontend)
 
@@ -136,14 +135,11 @@ class Deployment:
 
     def up(self, *clusters: str) -> results.Status:
         """Make the named clusters, or all clusters, healthy and return their status; a lab is created if needed."""
-        from tuchanka.api.labs import bring_up_clusters
-
         self._call("up", lambda call: bring_up_clusters(call, clusters))
         return self.status(*clusters)
 
     def status(self, *clusters: str) -> results.Status:
         """Return the roles and the problems of the named clusters, or of all clusters that have been created."""
-        from tuchanka.api.watching import watch_clusters
 
         def observe(call: Call) -> Seen:
             watch = watch_clusters(call, clusters, self._output.reword)
@@ -163,8 +159,6 @@ class Deployment:
 
     def plan(self) -> results.Plan:
         """Compare the topology with the deployment, without changing anything."""
-        from tuchanka.api.planning import plan_changes
-
         proposal = self._call("plan", plan_changes)
         self._output.show_plan(proposal)
         return _convert_plan(proposal)
@@ -190,8 +184,6 @@ class Deployment:
         Raises:
             NotConfirmed: the plan changes a cluster that wasn't confirmed.
         """
-        from tuchanka.api.applying import ApplyOptions, apply_changes
-        from tuchanka.manage.install.renewal import Renewable
 
         def work(call: Call) -> ApplyResult:
             topology, text = load_topology(call)
@@ -239,8 +231,6 @@ class Deployment:
         Raises:
             NotConfirmed: the switchover would lose a failover slot, and wasn't confirmed.
         """
-        from tuchanka.api.operating import switch_primary
-
         report = self._output.show_switchover
         done = self._call(
             "switchover",
@@ -272,7 +262,6 @@ class Deployment:
         Raises:
             NotConfirmed: the restore may lose commits and wasn't confirmed.
         """
-        from tuchanka.api.operating import restore_target
 
         def restore(call: Call) -> RestoreResult:
             announce = self._output.announce_restore
@@ -294,14 +283,10 @@ class Deployment:
 
     def inject(self, fault: str, target: str) -> None:
         """Inject a fault into a node, a site, a cluster or the witness of a lab; return when it has taken effect."""
-        from tuchanka.api.injecting import inject_fault
-
         self._call("inject", lambda call: inject_fault(call, fault, target))
 
     def heal(self, target: str | None = None) -> None:
         """Undo all faults on a target, or in the whole lab. A node that has failed still needs ``restore``."""
-        from tuchanka.api.injecting import heal_faults
-
         self._call("heal", lambda call: heal_faults(call, target))
 
     def measure(self, instance: str, action: Callable[[], object]) -> results.Downtime:
@@ -312,8 +297,6 @@ class Deployment:
         Raises:
             TuchankaError: the instance didn't serve before the action, or not within a minute after it.
         """
-        from tuchanka.api.workers import run_async
-        from tuchanka.manage.operations.outage import watch_outage
 
         def measure(call: Call) -> results.Downtime:
             deployment = open_as_deployed(call)
@@ -332,7 +315,6 @@ class Deployment:
 
     def destroy(self) -> None:
         """Delete a lab with all its data, without a question. Servers are refused, and a missing lab is ignored."""
-        from tuchanka.api.labs import destroy_lab
 
         def destroy(call: Call) -> None:
             if call.topology:
@@ -398,8 +380,6 @@ def _convert_difference(found: Difference) -> results.Difference:
 
 
 def _convert_plan(proposal: Proposal) -> results.Plan:
-    from tuchanka.manage.apply import words
-
     plan, topology = proposal.plan, proposal.topology
     return results.Plan(
         empty=plan.empty,

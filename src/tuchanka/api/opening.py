@@ -48,6 +48,7 @@ from tuchanka.topology.differ import differences, in_short
 from tuchanka.topology.load import default_text, load, parse, read
 from tuchanka.topology.types import Cluster, Topology
 from tuchanka.topology.values import controlled
+lazy from tuchanka.manage.install.borrowed_files import borrow_missing
 lazy from tuchanka.migrations.folder import store_migration
 
 ADOPTED = frozenset(
@@ -271,8 +272,6 @@ def open_servers(call: Call, hold: Hold | None = None) -> Servers:
         raise DeploymentError(what, where=f"{wanted.source}: name", hint=hint, code="other-deployment")
     servers = servers.at(reach_like(applied, wanted))
     if missing_files(servers.topology):
-        from tuchanka.manage.install.borrowed_files import borrow_missing  # noqa: PLC0415 - status starts sooner
-
         run(borrow_missing(replace(servers, hold=None)))
     return servers
 

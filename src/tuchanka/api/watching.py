@@ -24,6 +24,7 @@ from tuchanka.cluster.observations import Kept, describe_service, read_kept
 from tuchanka.cluster.outlook import list_warnings
 from tuchanka.cluster.state import ClusterState
 from tuchanka.topology.types import Cluster
+lazy from tuchanka.manage.operations.losses import add_loss_findings
 
 THOROUGH_S = 10.0
 AGAIN_S, SLOW_S = 2.0, 5.0
@@ -184,8 +185,6 @@ class ClusterWatch:
         """Return the state with findings about commits that a failover has lost, if any copy is stopped."""
         if not any(copy.role == "stopped" for instance in state.instances for copy in instance.copies):
             return state
-        from tuchanka.manage.operations.losses import add_loss_findings  # noqa: PLC0415 - status starts sooner
-
         return await add_loss_findings(self.deployment, cluster, state)
 
     async def look_twice(self, *, reads_kept: bool = True) -> Seen:

@@ -38,13 +38,13 @@ def test_apply_succeeds_only_if_it_has_compared_everything_in_the_end(
     tuchanka: Tuchanka, monkeypatch: pytest.MonkeyPatch, before: Plan, after: Plan | None, status: int
 ):
     done = ApplyResult(Proposal(load(FILE), before), (), after and Outcome(after, {}))
-    monkeypatch.setattr("tuchanka.api.applying.apply_changes", lambda *_: done)
+    monkeypatch.setattr("tuchanka.api.deployment.apply_changes", lambda *_: done)
     result = tuchanka("--topology", str(FILE), "--json", "apply")
     assert (result.status, '"not-compared"' in result.err, "no answer" in result.out) == (status, *[bool(status)] * 2)
 
 
 def test_plan_does_not_pass_over_a_silent_replica(tuchanka: Tuchanka, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr("tuchanka.api.planning.plan_changes", lambda _: Proposal(load(FILE), REPLICA))
+    monkeypatch.setattr("tuchanka.api.deployment.plan_changes", lambda _: Proposal(load(FILE), REPLICA))
     assert tuchanka("--topology", str(FILE), "plan").status == 3
 
 

@@ -1,7 +1,5 @@
 """Which instance ``measure`` and ``ready`` are about when a topology of servers is named, and its addresses."""
 
-from typing import TYPE_CHECKING
-
 import typer
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
@@ -9,18 +7,18 @@ from tuchanka.base.errors import InputError
 from tuchanka.measure.client.target import Target
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
-
-if TYPE_CHECKING:
-    from tuchanka.topology.instance import Instance
-    from tuchanka.topology.types import Topology
+lazy from tuchanka.api.opening import load_topology
+lazy from tuchanka.postgres.clients import PATIENCE
+lazy from tuchanka.topology.endpoint import find_endpoint
+lazy from tuchanka.topology.instance import Instance
+lazy from tuchanka.topology.links import find_client_address
+lazy from tuchanka.topology.types import Topology
 
 
 def load_server_topology(context: typer.Context) -> Topology | None:
     """Return the topology that the command line names, if it describes servers."""
     if settings(context).topology is None:
         return None
-    from tuchanka.api.opening import load_topology  # noqa: PLC0415 - without a topology the first figure comes sooner
-
     topology, _ = load_topology(call_of(context))
     return topology if topology.on_servers else None
 
@@ -52,10 +50,6 @@ def with_topology(context: typer.Context, conninfo: str, nodes: list[str] | None
     topology = load_server_topology(context)
     if topology is None:
         return conninfo, nodes
-    from tuchanka.postgres.clients import PATIENCE  # noqa: PLC0415 - as above
-    from tuchanka.topology.endpoint import find_endpoint  # noqa: PLC0415 - as above
-    from tuchanka.topology.links import find_client_address  # noqa: PLC0415
-
     instance, rest = choose_instance(topology, conninfo)
     if instance is None:
         return rest, nodes

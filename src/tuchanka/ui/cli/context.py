@@ -15,6 +15,8 @@ from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.ui.cli.options import settings, worded
 from tuchanka.ui.cli.output import sure
+lazy from tuchanka.ui.cli.lab_choice import choose_lab
+lazy from tuchanka.ui.cli.progress import TerminalProgress
 
 Clusters = Annotated[list[str] | None, typer.Argument(help="The names of clusters.", show_default="all")]
 Targets = Annotated[list[str] | None, typer.Argument(help="The names of clusters or nodes.", show_default="all")]
@@ -28,8 +30,6 @@ class TerminalFrontend(Frontend):
 
     def show_progress(self) -> AbstractContextManager[Progress]:
         """Return live progress lines for a ``with`` block."""
-        from tuchanka.ui.cli.progress import TerminalProgress  # noqa: PLC0415 - status and check start sooner
-
         return TerminalProgress()
 
     def warn(self, text: str) -> None:
@@ -60,8 +60,6 @@ def call_of(context: typer.Context, *, yes: bool = False) -> Call:
     if yes or is_first:
         call.frontend = TerminalFrontend(yes=yes, reword=partial(worded, call))
     if is_first:
-        from tuchanka.ui.cli.lab_choice import choose_lab  # noqa: PLC0415 - measure needs nothing of labs
-
         call.allow_slow_machines()
         choose_lab(call, context.params)
     return call

@@ -38,6 +38,9 @@ from tuchanka.topology.values import SSH_HOST
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings, worded
 from tuchanka.ui.cli.output import show, show_json, write_files
+lazy from tuchanka.api.download import download_topology
+lazy from tuchanka.services.proxy.timing import count_endpoints
+lazy from tuchanka.trials.faults.catalogue import reactions
 
 
 def timing(
@@ -47,9 +50,6 @@ def timing(
     ] = False,
 ) -> None:
     """Show the timeouts, the rules that they must satisfy, and the predicted outage for each fault."""
-    from tuchanka.services.proxy.timing import count_endpoints  # noqa: PLC0415 - check starts sooner without
-    from tuchanka.trials.faults.catalogue import reactions  # noqa: PLC0415 - check starts sooner without the faults
-
     read = with_recorded_factors(load_topology(call_of(context))[0])
     sheets = [
         count_endpoints(restrict_sheet(sheet, read), read)
@@ -224,8 +224,6 @@ def topology(
 
 def _download(context: typer.Context, host: str, ssh_config: Path | None) -> tuple[Topology, str]:
     """Return the applied topology and its text; a file of ``--topology`` only says how to reach the host."""
-    from tuchanka.api.download import download_topology  # noqa: PLC0415 - the other commands don't need tomlkit
-
     if not SSH_HOST.fullmatch(host):
         hint = "pass NAME or USER@NAME, and set the port in ~/.ssh/config"
         raise InputError(f"{host!r} is not a valid host name", hint=hint, code="invalid-host-name")

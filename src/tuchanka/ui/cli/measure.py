@@ -44,6 +44,8 @@ from tuchanka.ui.cli.drill import (
 from tuchanka.ui.cli.options import seconds_of, settings
 from tuchanka.ui.cli.output import new_folder, sure
 from tuchanka.ui.cli.watchers import on_the_page
+lazy from tuchanka.ui.cli.reports import show_report
+lazy from tuchanka.ui.report.write import write_reports
 
 CONNINFO = typer.Argument(
     metavar="CONNINFO",
@@ -236,10 +238,7 @@ def _agree(session: Session, about: About, *, yes: bool) -> None:
 
 def _report(context: typer.Context, folder: Path, events: Sequence[Event], *, commands: bool) -> None:
     """Write and print the report, with tables after ``--run`` (``commands``); exit with 1 if a trial failed."""
-    try:  # imported only now, so that the measurement starts sooner
-        from tuchanka.ui.cli.reports import show_report  # noqa: PLC0415
-        from tuchanka.ui.report.write import write_reports  # noqa: PLC0415
-
+    try:
         report = write_reports(folder, events, ())
     except KeyboardInterrupt:
         raise KeyboardInterrupt(f"'tuchanka report {folder}' writes the report") from None

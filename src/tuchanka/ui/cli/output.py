@@ -20,6 +20,7 @@ from rich.text import Text
 from tuchanka.base.errors import InputError
 from tuchanka.base.findings import Finding
 from tuchanka.ui.cli.options import settings
+lazy from tuchanka.measure.events.history import FILE
 
 READABLE = 20
 """Characters of a line that still reads well; text that has fewer beside other columns is shown below them."""
@@ -179,8 +180,6 @@ def new_folder(out: Path | None, what: str) -> Path:
     """Return ``out``, or a dated path for the report of command ``what``; raise unless it is absent or empty."""
     folder = (out or Path("tuchanka-reports") / f"{datetime.now():%Y%m%d-%H%M%S}-{what}").absolute()  # noqa: DTZ005 - local
     if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
-        from tuchanka.measure.events.history import FILE  # noqa: PLC0415 - status would load every kind of event
-
         resumes = what in {"test", "patience"} and (folder / FILE).exists()
         hint = "pass a new directory as --out" + (", or continue the run with --resume" if resumes else "")
         raise InputError("is not an empty directory", where=str(folder), hint=hint, code="directory-not-empty")

@@ -15,6 +15,7 @@ from tuchanka.ui.cli.adopted import load_server_topology
 from tuchanka.ui.cli.measure import CONNINFO, as_node
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import dump_state, show, show_json
+lazy from tuchanka.ui.cli.ready_servers import check_servers
 
 
 def ready(
@@ -32,8 +33,6 @@ def ready(
     """
     nodes = tuple(map(as_node, node or ()))
     if topology := load_server_topology(context):
-        from tuchanka.ui.cli.ready_servers import check_servers  # noqa: PLC0415 - plain SQL needs no deployment
-
         found = check_servers(context, topology, conninfo, nodes)
     else:
         target = Target.of(conninfo)

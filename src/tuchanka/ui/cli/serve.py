@@ -25,6 +25,9 @@ from tuchanka.ui.cli.monitoring import stuck_jobs
 from tuchanka.ui.cli.options import settings, worded
 from tuchanka.ui.cli.output import show_json
 from tuchanka.ui.serve.access import read_place
+lazy from tuchanka.ui.serve import server
+lazy from tuchanka.ui.serve.deployment import Source
+lazy from tuchanka.ui.serve.page import Page
 
 LISTEN = "127.0.0.1:8750"
 Opened = tuple[Deployment, tuple[Cluster, ...], float]
@@ -63,11 +66,6 @@ def serve(
     runs_only: Annotated[bool, typer.Option("--runs-only", help="Show only runs; needs no root.")] = False,
 ) -> None:
     """Serve a read-only web page with the live clusters, running measurements and reports."""
-    # The help loads every command's module, and needs no web server.
-    from tuchanka.ui.serve import server  # noqa: PLC0415
-    from tuchanka.ui.serve.deployment import Source  # noqa: PLC0415
-    from tuchanka.ui.serve.page import Page  # noqa: PLC0415
-
     if key and not certificate:
         raise InputError("--key needs --certificate", hint="add --certificate, or omit --key")
     ours, place = settings(context), read_place(listen or LISTEN, tls=certificate is not None, url=url)
