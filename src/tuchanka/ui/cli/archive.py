@@ -165,11 +165,9 @@ def archive_backup(
         return
     with TerminalProgress() as progress:
         made = run(archive.back_up(deployment, kept, node, kind, progress, repository))
-    if settings(context).json:
-        show_json({"instance": instance, "by": node, **asdict(made)})
-    else:
-        took = f"in {made.ended - made.begun} s"
-        show(f"{instance}: {made.label} ({made.kind}), {size(made.size)}, {size(made.stored)} stored, {took}")
+    sizes = f"{size(made.size)}, {size(made.stored)} stored"
+    line = f"{instance}: {made.label} ({made.kind}), {sizes}, in {made.ended - made.begun} s"
+    show_result(context, {"instance": instance, "by": node, **asdict(made)}, line)
 
 
 @archive_app.command("begin")
@@ -190,10 +188,11 @@ def archive_begin(context: typer.Context, instance: OneInstance, dry_run: DryRun
         sure(action, yes=yes)
         with TerminalProgress() as progress:
             path = run(archive.begin_archive(deployment, kept, primary, progress))
-    if settings(context).json:
-        show_json({"instance": instance, "path": path})
-    else:
-        show(f"{instance}: the archive is {path}; its first backup has started")
+    show_result(
+        context,
+        {"instance": instance, "path": path},
+        f"{instance}: the archive is {path}; its first backup has started",
+    )
 
 
 @archive_app.command("verify")

@@ -16,7 +16,7 @@ from tuchanka.manage.operations import fence as fencing
 from tuchanka.measure.events.journal import Fencing
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
-from tuchanka.ui.cli.output import show, show_json, sure
+from tuchanka.ui.cli.output import show, show_json, show_result, sure
 from tuchanka.ui.cli.progress import TerminalProgress
 
 
@@ -71,11 +71,12 @@ def _fence(context: typer.Context, deployment: Deployment, node: str, *, yes: bo
     sure(f"fence {node}{_cost(deployment, plan.primaries, node)}", yes=yes)
     with TerminalProgress() as progress:
         seen, stopped = run(fencing.fence_node(deployment, cluster, node, plan, progress))
-    if settings(context).json:
-        show_json({"node": node, "by": plan.by, "stopped": stopped, "fencing": _as_data(seen)})
-    else:
-        show(_words(node, seen, stopped))
-        show(f"run 'tuchanka restore {node}' to bring the node back")
+    show_result(
+        context,
+        {"node": node, "by": plan.by, "stopped": stopped, "fencing": _as_data(seen)},
+        _words(node, seen, stopped),
+        f"run 'tuchanka restore {node}' to bring the node back",
+    )
     return stopped is None or bool(stopped)
 
 

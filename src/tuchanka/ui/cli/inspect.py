@@ -37,7 +37,7 @@ from tuchanka.topology.types import Topology
 from tuchanka.topology.values import SSH_HOST
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings, worded
-from tuchanka.ui.cli.output import show, show_json, write_files
+from tuchanka.ui.cli.output import show, show_json, show_result, write_files
 lazy from tuchanka.api.download import download_topology
 lazy from tuchanka.services.proxy.timing import count_endpoints
 lazy from tuchanka.trials.faults.catalogue import reactions
@@ -169,10 +169,7 @@ COLOURS = {"error": "bold red", "warning": "yellow"}
 def doctor(context: typer.Context) -> None:
     """Check this host's prerequisites for labs, and show how to install what is missing."""
     checks = examine(load_topology(call_of(context))[0].provider)
-    if settings(context).json:
-        show_json(doctor_console.as_json(checks))
-    else:
-        show(doctor_console.as_table(checks))
+    show_result(context, doctor_console.as_json(checks), doctor_console.as_table(checks))
     if not all(check.ok for check in checks):
         raise typer.Exit(1)
 
@@ -238,13 +235,7 @@ def _download(context: typer.Context, host: str, ssh_config: Path | None) -> tup
 def _differ(context: typer.Context, read: Topology) -> None:
     """Print each key in which ``read`` differs from the lab's applied topology; exit with status 1 if any does."""
     lines = differences(load_applied(StateFolder(locate_lab(call_of(context)))), read)
-    if settings(context).json:
-        show_json(lines)
-    else:
-        for line in lines:
-            show(line)
-        if not lines:
-            show(f"{read.source}: the file matches the lab's applied topology")
+    show_result(context, lines, *(lines or [f"{read.source}: the file matches the lab's applied topology"]))
     if lines:
         raise typer.Exit(1)
 
@@ -319,7 +310,4 @@ def render(context: typer.Context, folder: Annotated[Path, typer.Argument(help="
         raise InputError("is not an empty directory", where=str(folder), hint=hint, code="directory-not-empty")
     files = tree(read)
     write_files(folder, files)
-    if settings(context).json:
-        show_json(sorted(files))
-    else:
-        show(f"{len(files)} files in {folder}")
+    show_result(context, sorted(files), f"{len(files)} files in {folder}")

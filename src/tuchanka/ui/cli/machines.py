@@ -30,7 +30,7 @@ from tuchanka.trials.faults.injection import heal_all
 from tuchanka.trials.faults.marks import forget
 from tuchanka.ui.cli.context import Clusters, Targets, call_of
 from tuchanka.ui.cli.options import settings
-from tuchanka.ui.cli.output import show, show_json, sure
+from tuchanka.ui.cli.output import show, show_json, show_result, sure
 from tuchanka.ui.cli.progress import TerminalProgress
 
 Yes = Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")]
@@ -108,12 +108,9 @@ def setup(context: typer.Context, clusters: Clusters = None) -> None:
 def snapshots(context: typer.Context) -> None:
     """List the snapshots of every machine, oldest first."""
     with lock_lab(call_of(context)) as lab:
-        found = {name: list(lab.machine(name).snapshots()) for name in (m.name for m in lab.topology.machines)}
-    if settings(context).json:
-        show_json(found)
-    else:
-        for name, kept in found.items():
-            show(f"{name:<14} {' '.join(kept) or '(not created)'}")
+        listed = {machine.name: list(lab.machine(machine.name).snapshots()) for machine in lab.topology.machines}
+    lines = (f"{machine:<14} {' '.join(names) or '(not created)'}" for machine, names in listed.items())
+    show_result(context, listed, *lines)
 
 
 def snapshot(

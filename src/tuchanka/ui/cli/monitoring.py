@@ -30,7 +30,7 @@ from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster
 from tuchanka.ui.cli.context import Clusters, call_of
 from tuchanka.ui.cli.options import settings, worded
-from tuchanka.ui.cli.output import show, show_json
+from tuchanka.ui.cli.output import show, show_json, show_result
 
 JOBS_S = 3.0
 COLOURS = {"critical": "bold red", "warning": "yellow"}
@@ -157,10 +157,8 @@ def notify(context: typer.Context, clusters: Clusters = None) -> None:
     """
     watching = watch_clusters(call_of(context), clusters)
     failures = run(send_test_messages(watching.deployment, watching.chosen))
-    if settings(context).json:
-        show_json([{"node": node, "delivered": not why, "why": why} for node, why in failures.items()])
-    else:
-        for node, why in failures.items():
-            show(Text(f"{node}: not delivered: {why}" if why else f"{node}: delivered"))
+    data = [{"node": node, "delivered": not why, "why": why} for node, why in failures.items()]
+    lines = (f"{node}: not delivered: {why}" if why else f"{node}: delivered" for node, why in failures.items())
+    show_result(context, data, *map(Text, lines))
     if any(failures.values()):
         raise typer.Exit(1)

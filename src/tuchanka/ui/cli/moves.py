@@ -28,7 +28,7 @@ from tuchanka.topology.remarks import counted
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.operations import LoseSlots
 from tuchanka.ui.cli.options import settings
-from tuchanka.ui.cli.output import dump_state, show, show_json, sure
+from tuchanka.ui.cli.output import dump_state, show, show_json, show_result, sure
 from tuchanka.ui.cli.progress import TerminalProgress
 
 move_app = typer.Typer(no_args_is_help=True, help="Move databases to another instance by logical replication.")
@@ -81,7 +81,7 @@ def move_start(
     """
     with _held_in_turn(context) as held, TerminalProgress() as progress:
         move = run(moving.start_move(held, what, to, progress))
-    _print(context, move, f"{what}: {move.following} follows {move.serving}")
+    show_result(context, asdict(move), f"{what}: {move.following} follows {move.serving}")
 
 
 @contextmanager
@@ -175,7 +175,7 @@ def _hand(context: typer.Context, what: str, budget: float, *, back: bool, yes: 
             call, partial(moving.cut_over, deployment, what, budget, back=back, take_vip=take_vip)
         )
     if done.handed is None:
-        _print(context, done.move, f"{what}: nothing to do, {done.move.serving} serves")
+        show_result(context, asdict(done.move), f"{what}: nothing to do, {done.move.serving} serves")
     else:
         _tell(context, done.move, done.handed)
 
@@ -213,11 +213,4 @@ def move_finish(context: typer.Context, what: What, yes: Yes = False) -> None:
         deployment, move = run(moving.settle_move(held, record.find(held.path, what), progress))
         sure(f"remove {', '.join(move.databases)} from {move.following}; {move.serving} stays active", yes=yes)
         run(moving.finish_move(deployment, move, progress))
-    _print(context, move, f"{what}: the move is finished, and {move.serving} has the only copy")
-
-
-def _print(context: typer.Context, move: Move, words: str) -> None:
-    if settings(context).json:
-        show_json(asdict(move))
-    else:
-        show(words)
+    show_result(context, asdict(move), f"{what}: the move is finished, and {move.serving} has the only copy")

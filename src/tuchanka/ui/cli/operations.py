@@ -16,7 +16,7 @@ from tuchanka.manage.operations.standby import put_in_standby, set_maintenance, 
 from tuchanka.postgres.prewarm import PREWARM_S
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
-from tuchanka.ui.cli.output import show, show_json
+from tuchanka.ui.cli.output import show, show_json, show_result
 from tuchanka.ui.cli.progress import TerminalProgress
 
 Node = Annotated[str, typer.Argument(help="The name of a node.")]
@@ -92,11 +92,9 @@ def standby(context: typer.Context, node: Node, yes: LoseSlots = False) -> None:
             call, partial(put_in_standby, deployment, deployment.topology.cluster_of(node), node)
         )
     primaries = {instance.name: instance.primary for instance in state.instances}
-    if settings(context).json:
-        show_json({"node": node, "standby": True, "primaries": primaries})
-    else:
-        where = ", ".join(f"{name} on {primary}" for name, primary in primaries.items())
-        show(f"{node} is in standby and runs nothing; {where}")
+    where = ", ".join(f"{name} on {primary}" for name, primary in primaries.items())
+    line = f"{node} is in standby and runs nothing; {where}"
+    show_result(context, {"node": node, "standby": True, "primaries": primaries}, line)
 
 
 def unstandby(context: typer.Context, node: Node) -> None:
@@ -108,16 +106,9 @@ def unstandby(context: typer.Context, node: Node) -> None:
         cluster = deployment.topology.cluster_of(node)
         with TerminalProgress() as progress:
             state = run(take_out_of_standby(deployment, cluster, node, progress))
-    if settings(context).json:
-        show_json(
-            {
-                "node": node,
-                "standby": False,
-                "primaries": {instance.name: instance.primary for instance in state.instances},
-            }
-        )
-    else:
-        show(f"{node} has left standby mode, {cluster.name} is healthy")
+    primaries = {instance.name: instance.primary for instance in state.instances}
+    line = f"{node} has left standby mode, {cluster.name} is healthy"
+    show_result(context, {"node": node, "standby": False, "primaries": primaries}, line)
 
 
 def maintenance(

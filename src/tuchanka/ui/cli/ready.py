@@ -13,8 +13,7 @@ from tuchanka.measure.session.ready import Readiness, Standby
 from tuchanka.postgres.crash_recovery import HEADING
 from tuchanka.ui.cli.adopted import load_server_topology
 from tuchanka.ui.cli.measure import CONNINFO, as_node
-from tuchanka.ui.cli.options import settings
-from tuchanka.ui.cli.output import dump_state, show, show_json
+from tuchanka.ui.cli.output import dump_state, show_result
 lazy from tuchanka.ui.cli.ready_servers import check_servers
 
 
@@ -37,11 +36,7 @@ def ready(
     else:
         target = Target.of(conninfo)
         found = asyncio.run(look(nodes or target.every()))
-    if settings(context).json:
-        show_json({**dump_state(found), "ready": found.holds})
-    else:
-        for line in lines(found):
-            show(line)
+    show_result(context, {**dump_state(found), "ready": found.holds}, *lines(found))
     if not found.holds:
         raise typer.Exit(1)
 

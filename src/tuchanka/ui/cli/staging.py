@@ -18,7 +18,7 @@ from tuchanka.node.archive.target import make_target
 from tuchanka.ui.cli.archive import BackupLabel, DryRun, OneInstance, Yes
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
-from tuchanka.ui.cli.output import show, show_json, sure
+from tuchanka.ui.cli.output import show, show_json, show_result, sure
 from tuchanka.ui.cli.progress import MaxRate, TerminalProgress
 
 staging_app = typer.Typer(no_args_is_help=True, help="Keep a writable copy of an instance on another server.")
@@ -117,19 +117,9 @@ def staging_refresh(
             recovered = run(refresh_copy(deployment, planned, progress))
         warnings, planned = recovered.warnings, replace(planned, point=recovered.point)
         lines = [f"{instance}: {recovered}", f"{host}: {copy.name}.service serves the copy on port {copy.port}"]
-    if settings(context).json:
-        place = {
-            "instance": instance,
-            "host": host,
-            "port": copy.port,
-            "directory": copy.directory,
-            "unit": copy.name,
-        }
-        point = planned.point.summarize() if planned.point else {}
-        show_json({**place, **point, "warnings": warnings, "refreshed": not dry_run})
-    else:
-        for line in lines:
-            show(Text(line))
+    place = {"instance": instance, "host": host, "port": copy.port, "directory": copy.directory, "unit": copy.name}
+    point = planned.point.summarize() if planned.point else {}
+    show_result(context, {**place, **point, "warnings": warnings, "refreshed": not dry_run}, *map(Text, lines))
 
 
 @staging_app.command("remove")
