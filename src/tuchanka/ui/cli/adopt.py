@@ -11,7 +11,7 @@ from tuchanka.manage.adopt.files import survey_files
 from tuchanka.manage.adopt.single_server import describe_single_server
 from tuchanka.manage.adopt.survey import NoCluster, survey
 from tuchanka.topology.values import SSH_HOST
-from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.options import SshConfig, settings
 from tuchanka.ui.cli.output import show_json
 from tuchanka.ui.cli.progress import TerminalProgress
 
@@ -26,10 +26,7 @@ def adopt(
             help="Read the arguments as files: a crm_report bundle, a CIB with corosync.conf, or patroni.yml.",
         ),
     ] = False,
-    ssh_config: Annotated[
-        Path | None,
-        typer.Option(metavar="FILE", help="The SSH configuration, as for ssh -F.", show_default="~/.ssh/config"),
-    ] = None,
+    ssh_config: SshConfig = None,
 ) -> None:
     """Read an existing cluster by SSH or from files, and print its topology; nothing is changed.
 

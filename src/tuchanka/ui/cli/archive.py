@@ -31,18 +31,22 @@ from tuchanka.node.archive.target import RecoveryPoint, Target, make_target
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster
 from tuchanka.ui.cli.context import call_of, tell
-from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.options import Yes, settings
 from tuchanka.ui.cli.output import show, show_json, show_result, sure
 from tuchanka.ui.cli.progress import MaxRate, TerminalProgress
+from tuchanka.ui.tui.table import make_table
 
 archive_app = typer.Typer(no_args_is_help=True, help="Manage the WAL archive, backups and point-in-time recovery.")
 OneInstance = Annotated[str, typer.Argument(help="The name of an instance.")]
 AnyInstance = Annotated[str | None, typer.Argument(help="The name of an instance.", show_default="all")]
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show the steps; change nothing.")]
+Timeline = Annotated[
+    int | None,
+    typer.Option("--timeline", min=1, help="Recover along this timeline.", show_default="current at the target"),
+]
 BackupLabel = Annotated[
     str, typer.Option("--backup", metavar="LABEL", help="Use only this backup.", show_default="any, newest first")
 ]
-Yes = Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")]
 
 
 @archive_app.command("status")
@@ -115,9 +119,7 @@ def _judge_backup(status: ArchiveStatus, backup: pgbackrest.Backup) -> str:
 
 
 def _table(seen: Sequence[ArchiveStatus]) -> Table:
-    table = Table(box=None, padding=(0, 1), header_style="dim")
-    for name in ("instance", "primary", "last WAL", "waiting", "backups", "newest", "restores from"):
-        table.add_column(name)
+    table = make_table("instance", "primary", "last WAL", "waiting", "backups", "newest", "restores from")
     for status in seen:
         last, first = (status.serving[-1], status.serving[0]) if status.serving else (None, None)
         table.add_row(
@@ -227,10 +229,7 @@ def archive_restore(
     at: Annotated[str | None, typer.Option("--at", help="Recover to this time.", show_default=False)] = None,
     lsn: Annotated[str | None, typer.Option("--lsn", help="Recover to this LSN.", show_default=False)] = None,
     latest: Annotated[bool, typer.Option("--latest", help="Recover to the end of the archived WAL.")] = False,
-    timeline: Annotated[
-        int | None,
-        typer.Option("--timeline", min=1, help="Recover along this timeline.", show_default="current at the target"),
-    ] = None,
+    timeline: Timeline = None,
     aside: Annotated[
         str | None,
         typer.Option("--aside", help="NODE:PORT of a temporary server.", show_default="the instance itself"),

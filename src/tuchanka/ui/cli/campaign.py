@@ -68,14 +68,15 @@ from tuchanka.ui.cli.drill import (
     objectives_of,
     repeat_options,
 )
-from tuchanka.ui.cli.options import called, deployment_options, seconds_of, settings
+from tuchanka.ui.cli.options import Out, called, deployment_options, seconds_of, settings
 from tuchanka.ui.cli.output import Agreed, confirm, new_folder, show, show_json
 from tuchanka.ui.cli.progress import TerminalProgress
-from tuchanka.ui.cli.reports import LoadText, Out, show_report
+from tuchanka.ui.cli.reports import show_report
 from tuchanka.ui.cli.watchers import on_the_page
 from tuchanka.ui.report.patience import limit_lines, patience_chart
 from tuchanka.ui.report.runs import TOPOLOGY
 from tuchanka.ui.report.write import write_reports
+from tuchanka.ui.tui.table import make_table
 
 
 def show_plan(context: typer.Context, topology: Topology, todo: Todo, done: Sequence[Event]) -> None:
@@ -375,7 +376,12 @@ def patience(
     kind: Annotated[
         Kind | None, typer.Option(help="Use only this kind of interruption.", show_default="all kinds")
     ] = None,
-    load: LoadText = None,
+    load: Annotated[
+        str | None,
+        typer.Option(
+            metavar="TPS[:CLIENTS]", help="Background load in transactions per second.", show_default="none"
+        ),
+    ] = None,
     resume: Annotated[bool, typer.Option("--resume", help="Continue the run in --out.")] = False,
     out: Out = None,
 ) -> None:
@@ -404,9 +410,7 @@ def patience(
     if settings(context).json:
         show_json([asdict(one) for one in found])
         return
-    table = Table(box=None, padding=(0, 1), header_style="dim")
-    for name in ("interruption", "lasted", "times", "failover or reset", "95 % interval", "write downtime"):
-        table.add_column(name)
+    table = make_table("interruption", "lasted", "times", "failover or reset", "95 % interval", "write downtime")
     for one in found:
         span, interval = f"{one.least:g} to {one.most:g} s", f"{100 * one.low:.0f} to {100 * one.high:.0f} %"
         share, away = f"{one.reacted} ({100 * one.share:.0f} %)", "-" if one.away is None else f"{one.away:.1f} s"

@@ -15,9 +15,10 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.manage.operations import fence as fencing
 from tuchanka.measure.events.journal import Fencing
 from tuchanka.ui.cli.context import call_of
-from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.options import Yes, settings
 from tuchanka.ui.cli.output import show, show_json, show_result, sure
 from tuchanka.ui.cli.progress import TerminalProgress
+from tuchanka.ui.tui.table import make_table
 
 
 def fence(
@@ -26,7 +27,7 @@ def fence(
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Only query the power state from the fencing device.")
     ] = False,
-    yes: Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")] = False,
+    yes: Yes = False,
 ) -> None:
     """Fence a node through Pacemaker, or test its fencing device.
 
@@ -57,7 +58,7 @@ def _try(context: typer.Context, deployment: Deployment, node: str) -> bool:
 
 def _table(answers: tuple[DeviceAnswer, ...], true: str) -> Table:
     """Tabulate the fencing device's answer to each node, in red if it differs from the ``true`` power state."""
-    table = Table("asked by", "says", "took", box=None, padding=(0, 1), header_style="dim")
+    table = make_table("asked by", "says", "took")
     for answer in answers:
         says = Text(answer.says, "" if answer.says == true else "red") if answer.says else Text(answer.problem, "red")
         table.add_row(answer.by, says, f"{answer.seconds:.2f} s")

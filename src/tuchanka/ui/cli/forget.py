@@ -9,14 +9,14 @@ from tuchanka.api.running import run
 from tuchanka.base.sizes import size
 from tuchanka.manage.apply.acting import kept
 from tuchanka.ui.cli.context import call_of
-from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.options import Yes, settings
 from tuchanka.ui.cli.output import show, show_json, sure
 from tuchanka.ui.cli.progress import TerminalProgress
 
 
 def forget(
     context: typer.Context,
-    yes: Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")] = False,
+    yes: Yes = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only list what would be deleted.")] = False,
 ) -> None:
     """Delete the data directories and lab machines that [bold]apply --prune[/] has set aside (alias: purge)."""

@@ -21,7 +21,7 @@ from tuchanka.manage.lint.topology import lint
 from tuchanka.topology import values
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology
-from tuchanka.ui.cli.options import Globals, called, deployment_options, settings, worded
+from tuchanka.ui.cli.options import Globals, SshConfig, called, deployment_options, settings, worded
 from tuchanka.ui.cli.output import show_json
 from tuchanka.ui.cli.progress import TerminalProgress
 
@@ -61,10 +61,7 @@ def init(
     ] = None,
     name: Annotated[str, typer.Option(help="The name of the cluster.")] = "prod",
     instance: Annotated[str, typer.Option(help="The name of the PostgreSQL instance.")] = "db",
-    ssh_config: Annotated[
-        Path | None,
-        typer.Option(metavar="FILE", help="The SSH configuration, as for ssh -F.", show_default="~/.ssh/config"),
-    ] = None,
+    ssh_config: SshConfig = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Print the topology, and write no file.")] = False,
 ) -> None:
     """Write the topology of the recommended cluster for three servers.

@@ -5,7 +5,6 @@ from typing import Annotated
 from zoneinfo import ZoneInfo
 
 import typer
-from rich.table import Table
 from rich.text import Text
 
 from tuchanka.api.opening import open_as_deployed
@@ -22,6 +21,7 @@ from tuchanka.topology.types import Cluster
 from tuchanka.ui.cli.context import call_of, tell
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json
+from tuchanka.ui.tui.table import make_table
 
 
 def jobs(
@@ -73,9 +73,7 @@ def _chosen(deployment: Deployment, name: str | None) -> list[tuple[Cluster, Ins
 
 
 def _show(found: list[JobStatus]) -> None:
-    table = Table(box=None, padding=(0, 1), header_style="dim")
-    for name in ("instance", "job", "database", "schedule", "runs", "last", "failed", "missed"):
-        table.add_column(name)
+    table = make_table("instance", "job", "database", "schedule", "runs", "last", "failed", "missed")
     for job in found:
         missed = f"{len(job.missed)}, last at {job.missed[-1]:%H:%M:%S}" if job.missed else job.problem or "none"
         table.add_row(

@@ -29,11 +29,9 @@ from tuchanka.manage.operations import power
 from tuchanka.trials.faults.injection import heal_all
 from tuchanka.trials.faults.marks import forget
 from tuchanka.ui.cli.context import Clusters, Targets, call_of
-from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.options import Yes, settings
 from tuchanka.ui.cli.output import show, show_json, show_result, sure
 from tuchanka.ui.cli.progress import TerminalProgress
-
-Yes = Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")]
 
 
 def up(

@@ -41,7 +41,7 @@ from tuchanka.ui.cli.drill import (
     objectives_of,
     repeat_command,
 )
-from tuchanka.ui.cli.options import seconds_of, settings
+from tuchanka.ui.cli.options import Out, seconds_of, settings
 from tuchanka.ui.cli.output import new_folder, sure
 from tuchanka.ui.cli.watchers import on_the_page
 lazy from tuchanka.ui.cli.reports import show_report
@@ -141,9 +141,7 @@ def measure(
     isolation: IsolationText = None,
     yes: Annotated[bool, typer.Option("--yes", help="Don't ask before writing to the database.")] = False,
     clean: Annotated[bool, typer.Option("--clean", help="Only drop the tables of killed measurements.")] = False,
-    out: Annotated[
-        Path | None, typer.Option(help="A new directory for the report.", show_default="named by date and time")
-    ] = None,
+    out: Out = None,
 ) -> None:
     """Measure the write outages and lost commits of any PostgreSQL service, given a connection string.
 

@@ -7,7 +7,6 @@ from functools import partial
 from typing import Annotated
 
 import typer
-from rich.table import Table
 from rich.text import Text
 
 from tuchanka.api.opening import locate_lab, lock_deployment, open_as_deployed
@@ -27,9 +26,10 @@ from tuchanka.manage.operations import move as moving
 from tuchanka.topology.remarks import counted
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.operations import LoseSlots
-from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.options import Yes, settings
 from tuchanka.ui.cli.output import dump_state, show, show_json, show_result, sure
 from tuchanka.ui.cli.progress import TerminalProgress
+from tuchanka.ui.tui.table import make_table
 
 move_app = typer.Typer(no_args_is_help=True, help="Move databases to another instance by logical replication.")
 What = Annotated[str, typer.Argument(help="INSTANCE.DATABASE, or an INSTANCE with all its databases.")]
@@ -42,7 +42,6 @@ SHOWN = 5
 """Of what the other side keeps."""
 COPYING = "'tuchanka start'"
 """The lock's holder while a move copies databases."""
-Yes = Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")]
 
 
 @move_app.command("plan")
@@ -59,9 +58,8 @@ def move_plan(
     if settings(context).json:
         show_json([dump_state(point) for point in points])
     else:
-        table = Table(box=None, padding=(0, 1), header_style="dim", title=f"{what} → {to}", title_justify="left")
-        for name in ("", "where", "what", "what to do"):
-            table.add_column(name)
+        table = make_table("", "where", "what", "what to do")
+        table.title, table.title_justify = f"{what} → {to}", "left"
         for point in points:
             table.add_row(SIGNS[point.weight], point.where, point.what, point.hint)
         show(table)
@@ -114,9 +112,7 @@ def move_status(context: typer.Context) -> None:
     elif not seen:
         show("nothing is being moved")
     else:
-        table = Table(box=None, padding=(0, 1), header_style="dim")
-        for name in ("move", "serves", "follows", "state", "copied", "behind", "lag"):
-            table.add_column(name)
+        table = make_table("move", "serves", "follows", "state", "copied", "behind", "lag")
         for standing in seen:
             state = Text(standing.wrong, "red") if standing.wrong else standing.move.state
             copied = f"{standing.tables - standing.left} of {standing.tables} tables"

@@ -7,6 +7,7 @@ import sys
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
+from typing import Annotated
 
 import typer
 
@@ -17,6 +18,15 @@ from tuchanka.base.errors import InputError
 PLACES = (Path(__file__).parents[2] / "docs", Path(__file__).parents[4] / "docs")
 MANUAL = next((one for one in PLACES if one.is_dir()), Path("docs"))
 UNITS = {"h": 3600, "m": 60, "s": 1, "": 1}
+
+Yes = Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")]
+Out = Annotated[
+    Path | None, typer.Option(help="A new directory for the report.", show_default="named by date and time")
+]
+SshConfig = Annotated[
+    Path | None,
+    typer.Option(metavar="FILE", help="The SSH configuration, as for ssh -F.", show_default="~/.ssh/config"),
+]
 
 
 @dataclass

@@ -4,7 +4,6 @@ from dataclasses import asdict
 from datetime import UTC, datetime
 
 import typer
-from rich.table import Table
 from rich.text import Text
 
 from tuchanka.api.opening import open_as_described
@@ -14,6 +13,7 @@ from tuchanka.cluster.replicas.keepers import read_reports
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json
+from tuchanka.ui.tui.table import make_table
 
 
 def replicas(context: typer.Context) -> None:
@@ -30,7 +30,7 @@ def replicas(context: typer.Context) -> None:
     if settings(context).json:
         show_json([*map(asdict, reports)])
     else:
-        table = Table("replica", "instance", "state", "replayed", "last commit (UTC)", box=None, header_style="dim")
+        table = make_table("replica", "instance", "state", "replayed", "last commit (UTC)")
         for report in reports:
             when = report.committed_at and f"{datetime.fromtimestamp(report.committed_at, UTC):%Y-%m-%d %H:%M:%S}"
             state = Text(report.state, "yellow" if report in wrong else "green")

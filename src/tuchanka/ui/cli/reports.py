@@ -14,26 +14,13 @@ import typer
 from tuchanka.base.errors import InputError, UnknownName
 from tuchanka.cluster.contract.stack import journal_rules
 from tuchanka.trials.faults.catalogue import CATALOGUE
-from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.options import Out, settings
 from tuchanka.ui.cli.output import new_folder, show
 from tuchanka.ui.report.console import conclusions, has_phases, phases_table, results
 from tuchanka.ui.report.other_systems import OtherSystem, read
 from tuchanka.ui.report.runs import Note, Report, read_report
 from tuchanka.ui.report.write import write
 from tuchanka.ui.serve.register import announce_report
-
-Out = Annotated[
-    Path | None, typer.Option(help="A new directory for the report.", show_default="named by date and time")
-]
-LoadText = Annotated[
-    str | None,
-    typer.Option(
-        "--load",
-        metavar="TPS[:CLIENTS]",
-        help="Background load in transactions per second.",
-        show_default="none",
-    ),
-]
 
 
 def show_report(context: typer.Context, report: Report, *, tables: bool = True, phases: bool = False) -> None:

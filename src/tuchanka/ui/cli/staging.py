@@ -15,9 +15,9 @@ from tuchanka.manage.staging.archive_access import READER_PORT, Access
 from tuchanka.manage.staging.layout import StagingCopy, describe_copy
 from tuchanka.manage.staging.refresh import has_copy, plan_refresh, refresh_copy, remove_copy
 from tuchanka.node.archive.target import make_target
-from tuchanka.ui.cli.archive import BackupLabel, DryRun, OneInstance, Yes
+from tuchanka.ui.cli.archive import BackupLabel, DryRun, OneInstance, Timeline
 from tuchanka.ui.cli.context import call_of
-from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.options import Yes, settings
 from tuchanka.ui.cli.output import show, show_json, show_result, sure
 from tuchanka.ui.cli.progress import MaxRate, TerminalProgress
 
@@ -55,10 +55,7 @@ def staging_refresh(
     host: Host,
     at: Annotated[str | None, typer.Option("--at", help="Recover to this time.", show_default="now")] = None,
     lsn: Annotated[str | None, typer.Option("--lsn", help="Recover to this LSN.", show_default=False)] = None,
-    timeline: Annotated[
-        int | None,
-        typer.Option("--timeline", min=1, help="Recover along this timeline.", show_default="current at the target"),
-    ] = None,
+    timeline: Timeline = None,
     backup: BackupLabel = "",
     port: Annotated[
         int | None,

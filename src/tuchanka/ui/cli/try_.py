@@ -40,7 +40,7 @@ from tuchanka.ui.cli.drill import (
     repeat_command,
 )
 from tuchanka.ui.cli.measure import Terminal, run_session
-from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.options import Out, settings
 from tuchanka.ui.cli.output import new_folder, show_json
 from tuchanka.ui.plugin_server import serve_pair
 from tuchanka.ui.report.runs import read_report
@@ -108,9 +108,7 @@ def try_failover(
         typer.Option(metavar="DIR", help="The directory of initdb.", show_default="from PATH, or the newest version"),
     ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show the programs and the fault.")] = False,
-    out: Annotated[
-        Path | None, typer.Option(help="A new directory for the report.", show_default="named by date and time")
-    ] = None,
+    out: Out = None,
 ) -> None:
     """Test whether an application survives a failover, on a throwaway primary and standby.
 

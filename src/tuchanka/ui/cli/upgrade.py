@@ -18,7 +18,7 @@ from tuchanka.manage.operations.upgrade import UpgradeRequest
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.moves import show_comparison
 from tuchanka.ui.cli.operations import words
-from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.options import Yes, settings
 from tuchanka.ui.cli.output import show, show_json, show_result, sure
 from tuchanka.ui.cli.progress import MaxRate, TerminalProgress
 
@@ -42,7 +42,7 @@ def upgrade(
         float, typer.Option(help="Cutover time limit in seconds; if exceeded, the old version stays active.")
     ] = 2.0,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check whether the upgrade is possible.")] = False,
-    yes: Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")] = False,
+    yes: Yes = False,
     _max_rate: MaxRate = None,
 ) -> None:
     """Upgrade an instance to a newer major version of PostgreSQL.

@@ -18,7 +18,7 @@ from tuchanka.manage.apply.apply import settle_earlier_change
 from tuchanka.manage.apply.planning import watchdog_rules as rules
 from tuchanka.manage.apply.planning.watchdog_rules import NodeWatchdog
 from tuchanka.ui.cli.context import call_of
-from tuchanka.ui.cli.options import settings, worded
+from tuchanka.ui.cli.options import Yes, settings, worded
 from tuchanka.ui.cli.output import show, show_json, sure
 from tuchanka.ui.cli.progress import TerminalProgress
 
@@ -35,7 +35,7 @@ def show_watchdogs(
         ),
     ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check that --measure is safe now.")] = False,
-    yes: Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")] = False,
+    yes: Yes = False,
 ) -> None:
     """Show the watchdogs of servers, or measure how late a watchdog resets its server.
 

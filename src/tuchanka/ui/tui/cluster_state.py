@@ -12,6 +12,7 @@ from tuchanka.cluster.deployment.service_health import MachineHealth
 from tuchanka.cluster.health import describe_changes, describe_pairs, describe_pending_restarts
 from tuchanka.cluster.promotability import find_promotion_obstacles
 from tuchanka.cluster.state import ClusterState, Copy, NodeState
+from tuchanka.ui.tui.table import make_table
 
 # The program that wanted a node fenced, where that is the cluster itself; nothing where no line tells it yet.
 WANTED_BY = {"pacemaker-controld": "the cluster", "": "-"}
@@ -78,7 +79,7 @@ def _fencing(state: ClusterState) -> list[RenderableType]:
     """Return tables of the fencing devices and of the recent fencings, omitting an empty table."""
     shown: list[RenderableType] = []
     if state.devices:
-        table = _table("fencing device", "of", "asked by")
+        table = make_table("fencing device", "of", "asked by")
         for device in state.devices:
             by = Text("does not answer", "red") if device.silent else Text(", ".join(device.nodes) or "-")
             if device.nodes and device.failed:
@@ -86,7 +87,7 @@ def _fencing(state: ClusterState) -> list[RenderableType]:
             table.add_row(device.resource, device.node, by)
         shown.append(table)
     if state.fenced:
-        table = _table("fenced", "by", "for", "how", "at", "took")
+        table = make_table("fenced", "by", "for", "how", "at", "took")
         for fencing in state.fenced:
             at = datetime.fromtimestamp(fencing.requested, tz=UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
             took = Text("under way", "yellow") if fencing.seconds is None else Text(f"{fencing.seconds:.2f} s")
@@ -100,12 +101,8 @@ def _fencing(state: ClusterState) -> list[RenderableType]:
     return shown
 
 
-def _table(*columns: str) -> Table:
-    return Table(*columns, box=None, padding=(0, 1), header_style="dim")
-
-
 def _nodes(state: ClusterState) -> Table:
-    table = _table("node", "site", "machine", "cluster", "watchdog", "failures")
+    table = make_table("node", "site", "machine", "cluster", "watchdog", "failures")
     for node in state.nodes:
         failures = ", ".join(f"{resource} {count}" for resource, count in node.failures.items())
         table.add_row(
@@ -120,7 +117,7 @@ def _nodes(state: ClusterState) -> Table:
 
 
 def _list_links(state: ClusterState) -> Table:
-    table = _table("network", "node", "address", "interface", "link")
+    table = make_table("network", "node", "address", "interface", "link")
     for name, link in ((node.name, link) for node in state.nodes for link in node.links):
         condition = Text(link.problem, "red") if link.problem else Text("up", "green")
         if link.detours:
@@ -142,7 +139,7 @@ def _membership(node: NodeState, *, known: bool) -> Text:
 
 
 def _instances(state: ClusterState) -> Table:
-    table = _table("instance", "node", "role", "timeline", "position", "replication", "lag", "ready")
+    table = make_table("instance", "node", "role", "timeline", "position", "replication", "lag", "ready")
     for instance in state.instances:
         for copy in instance.copies:
             table.add_row(
@@ -175,7 +172,7 @@ def _replication(copy: Copy) -> Text:
 
 
 def _vips(state: ClusterState) -> Table:
-    table = _table("address", "", "for", "on")
+    table = make_table("address", "", "for", "on")
     for vip in state.vips:
         table.add_row(vip.name, vip.address, f"{vip.role} of {vip.instance}", Text(", ".join(vip.nodes) or "-"))
     return table
@@ -186,8 +183,7 @@ def _vips(state: ClusterState) -> Table:
 
 def service_table(machines: Sequence[MachineHealth]) -> Group:
     """Return a table of the service machines, with each one's site, services, power and problems."""
-    columns = ("machine", "site", "address", "runs", "power", "services")
-    table = Table(*columns, box=None, padding=(0, 1), header_style="dim")
+    table = make_table("machine", "site", "address", "runs", "power", "services")
     for machine in machines:
         # Each line begins with the machine's name, which stands in the row already.
         wrong = "\n".join(line.removeprefix(f"{machine.name}: ") for line in machine.problems)
