@@ -136,7 +136,7 @@ def _check_plan(call: Call) -> StepOutcome:
     """Run ``plan``, and return a problem for all that differs, was not compared, or is left to apply."""
     proposal = plan_changes(call)
     problems = [f"{difference.where}: {difference.subject} differs" for difference in proposal.plan.differences]
-    problems += (f"not compared: {subject}" for subject in proposal.list_uncompared())
+    problems += (f"not compared: {subject}" for subject in proposal.plan.list_uncompared())
     problems += (f"apply has a step left: {step.describe(proposal.topology)}" for step in proposal.steps)
     if proposal.refusal:
         problems.append(f"apply would refuse: {proposal.refusal}")

@@ -9,9 +9,10 @@ import math
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from os import PathLike
 from pathlib import Path
-from typing import Literal, TypeVar
+from typing import Literal
 
 from tuchanka.api import results
 from tuchanka.api.call import Call
@@ -36,8 +37,6 @@ lazy from tuchanka.manage.apply.planning.model import Difference
 lazy from tuchanka.manage.install.renewal import Renewable
 lazy from tuchanka.manage.operations.outage import Gap, Watched, watch_outage
 lazy from tuchanka.node.postgres.work_unit import limit_rate, parse_rate
-
-T = TypeVar("T")
 
 
 class Output:
@@ -110,7 +109,7 @@ class Deployment:
     _command: Call | None = None
     _output: Output = field(default_factory=Output, compare=False)
 
-    def _call(
+    def _call[T](
         self,
         command: str,
         work: Callable[[Call], T],
@@ -262,21 +261,17 @@ class Deployment:
         Raises:
             NotConfirmed: the restore may lose commits and wasn't confirmed.
         """
-
-        def restore(call: Call) -> RestoreResult:
-            announce = self._output.announce_restore
-            return restore_target(
-                call,
-                target,
-                instance,
-                force=force,
-                from_archive=from_archive,
-                archive_paths=archive_paths,
-                standalone=standalone,
-                dry_run=dry_run,
-                announce=announce,
-            )
-
+        restore = partial(
+            restore_target,
+            target=target,
+            instance=instance,
+            force=force,
+            from_archive=from_archive,
+            archive_paths=archive_paths,
+            standalone=standalone,
+            dry_run=dry_run,
+            announce=self._output.announce_restore,
+        )
         done = self._call("restore", restore, confirm=confirm, max_rate=max_rate)
         self._output.show_restored(done)
         return results.Restored(tuple(step.text for step in done.steps))
@@ -388,6 +383,6 @@ def _convert_plan(proposal: Proposal) -> results.Plan:
         steps=tuple(step.describe(topology) for step in proposal.steps),
         expected_downtime=words.predict_outages(plan, proposal.steps, topology),
         warnings=tuple(f"{warning.where}: {warning.what}; {warning.hint}" for warning in plan.warnings),
-        not_compared=tuple(proposal.list_uncompared()),
+        not_compared=tuple(proposal.plan.list_uncompared()),
         refusal=proposal.refusal or None,
     )

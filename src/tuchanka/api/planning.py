@@ -46,10 +46,6 @@ class Proposal:
     steps: tuple[ShownStep, ...] = ()
     refusal: str = ""
 
-    def list_uncompared(self) -> list[str]:
-        """Return the machines and subjects that could not be compared, each with the reason."""
-        return self.plan.list_uncompared()
-
 
 def plan_changes(call: Call) -> Proposal:
     """Compare the call's topology with its deployment, without a lock and without changing anything."""

@@ -73,7 +73,6 @@ class ClusterWatch:
         self._kept: dict[str, Kept] = {}
         self._blank = frozenset[str]()
         self._machines = {cluster.name: service_health.around(deployment, cluster) for cluster in chosen}
-        self.reasons: dict[str, tuple[str, ...]] = {}
 
     async def look(self, *, reads_kept: bool = True) -> Seen:
         """Observe the clusters once; with ``reads_kept``, a thorough pass also rereads the monitors' reports."""
@@ -113,9 +112,9 @@ class ClusterWatch:
         await read_kept(self.deployment, machines, self._kept)
 
     def _judge(self, states: Sequence[ClusterState], age_s: float | None = None) -> Seen:
-        """Return the states with their findings and warnings, and update ``reasons``; ``age_s`` dates the states."""
+        """Return the states with their findings and warnings; ``age_s`` dates the states."""
         stamp = partial(_stamp_findings, observer=socket.gethostname(), observed_at=time.time() - (age_s or 0))
-        findings, warnings, self.reasons = {}, {}, {}
+        findings, warnings, reasons = {}, {}, {}
         for cluster, state in zip(self.chosen, states, strict=True):
             of_cluster = list_findings(state, cluster)
             off = {finding.subject for finding in of_cluster if finding.code == "node-off"}
@@ -124,12 +123,12 @@ class ClusterWatch:
             corrected = blank.correct_findings(
                 (*of_cluster, *of_services), self.deployment.topology, cluster, self._blank
             )
-            self.reasons[cluster.name] = tuple(
+            reasons[cluster.name] = tuple(
                 finding.text if finding in of_services else self.say(self.here(finding.text)) for finding in corrected
             )
             findings[cluster.name] = stamp(corrected)
             warnings[cluster.name] = stamp(list_warnings(state, cluster, self.get_outlooks(cluster)))
-        return Seen(states, self.reasons, self._services, self._problems, findings, warnings, age_s, self._blank)
+        return Seen(states, reasons, self._services, self._problems, findings, warnings, age_s, self._blank)
 
     def get_outlooks(self, cluster: Cluster) -> dict[str, str]:
         """Return machine → its disk and update records, for the cluster's machines whose monitors have answered."""

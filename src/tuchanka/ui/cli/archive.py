@@ -29,7 +29,6 @@ from tuchanka.node.archive.restore import Recovered
 from tuchanka.node.archive.status import ArchiveStatus
 from tuchanka.node.archive.target import RecoveryPoint, Target, make_target
 from tuchanka.topology.instance import Instance
-from tuchanka.topology.types import Cluster
 from tuchanka.ui.cli.context import call_of, tell
 from tuchanka.ui.cli.options import Yes, settings
 from tuchanka.ui.cli.output import show, show_json, show_result, sure
@@ -269,9 +268,9 @@ def archive_restore(
         zone = deployment.topology.timezone
         target = make_target(at=at, position=lsn, latest=latest, timezone=zone, timeline=timeline)
         target = replace(target, backup=backup)
-        cluster, kept = select_archived_instances(deployment, instance)[0]
+        _, kept = select_archived_instances(deployment, instance)[0]
         if aside is not None:
-            place = _aside(cluster, kept, aside)
+            place = _aside(kept, aside)
             with deployment.folder.part_locked(f"{place.unit}-{place.node}", f"archive restore {instance} --aside"):
                 _restore_aside(context, deployment, kept, target, place, archive_path, dry_run=dry_run)
         else:
@@ -279,7 +278,7 @@ def archive_restore(
             _restore_all(context, deployment, kept, target, options, dry_run=dry_run, yes=yes)
 
 
-def _aside(cluster: Cluster, instance: Instance, words: str) -> Aside:
+def _aside(instance: Instance, words: str) -> Aside:
     """Parse ``NODE:PORT`` of ``--aside`` into the place of a temporary server for PITR."""
     node, separator, port = words.partition(":")
     if not separator or not port.isdecimal() or not 1024 <= int(port) <= 65535:

@@ -34,7 +34,6 @@ def fence(
     Example: [bold]tuchanka fence tuchanka2a --dry-run[/]
     """
     with lock_deployment(call_of(context)) as deployment:
-        deployment.topology.cluster_of(node)
         holds = _try(context, deployment, node) if dry_run else _fence(context, deployment, node, yes=yes)
     if not holds:
         raise typer.Exit(1)

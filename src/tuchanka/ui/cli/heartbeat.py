@@ -1,7 +1,6 @@
 """``tuchanka heartbeat``: writes and reads, live on a terminal."""
 
 import asyncio
-import contextlib
 import sys
 import time
 from collections import Counter
@@ -41,9 +40,7 @@ async def watch_heartbeat(deployment: Deployment, config: Config, count: Callabl
         async with recording(deployment, config, take) as ended:
             while not ended.done():
                 live.update(heartbeat_view(beats, width=console.width), refresh=True)
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(REDRAW_S):
-                        await asyncio.shield(ended)
+                await asyncio.wait([ended], timeout=REDRAW_S)
             live.update(heartbeat_view(beats, width=console.width), refresh=True)
             await ended
 

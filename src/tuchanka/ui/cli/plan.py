@@ -75,7 +75,7 @@ def plan_data(proposal: Proposal) -> dict[str, Any]:
             {"cluster": cluster, "title": migration.title, "consequence": migration.consequence}
             for cluster, migration in plan.migrations
         ],
-        "not_compared": proposal.list_uncompared(),
+        "not_compared": proposal.plan.list_uncompared(),
         "steps": [step.describe(topology) for step in steps],
         "writes": words.predict_outages(plan, steps, topology),
     }
@@ -94,12 +94,12 @@ def show_plan(proposal: Proposal) -> None:
     if steps:
         numbered = (f"  {number}. {step.describe(topology)}" for number, step in enumerate(steps, 1))
         _show_lines(("steps of apply", *numbered, ""))
-    for line in proposal.list_uncompared():
+    for line in proposal.plan.list_uncompared():
         show(Text(f"not compared: {line}", "yellow"))
     for cluster, outage in words.predict_outages(found, steps, topology).items():
         show(f"{cluster}: {outage}")
     if found.empty and not steps:
-        show("nothing differs" + (" in what was compared" if proposal.list_uncompared() else ""))
+        show("nothing differs" + (" in what was compared" if proposal.plan.list_uncompared() else ""))
 
 
 def _show_lines(lines: Iterable[str]) -> None:

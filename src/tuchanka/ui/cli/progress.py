@@ -1,10 +1,8 @@
 """Progress on the terminal: a live line per running step, a plain line per finished one, all on standard error."""
 
-import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from types import TracebackType
 from typing import Annotated, Self
 
 import typer
@@ -52,15 +50,12 @@ class TerminalProgress:
             transient=True,
             disable=not self.console.is_terminal,
         )
-        self.lock = threading.Lock()
 
     def __enter__(self) -> Self:
         self.bars.start()
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.bars.stop()
 
     @contextmanager

@@ -76,10 +76,6 @@ def certificate(
         )
     deployment = open_as_deployed(call_of(context))
     made, key = secrets.role_certificate(deployment.folder, deployment.topology, role)
-    try:
-        write_atomically(into / f"{role}.key", key, mode=0o600)
-        write_atomically(into / f"{role}.pem", made)
-    except OSError as error:
-        what = f"can't be written to ({error.strerror})"
-        raise InputError(what, where=str(into), hint="pass a writable directory", code="file-unwritable") from error
+    write_atomically(into / f"{role}.key", key, mode=0o600)
+    write_atomically(into / f"{role}.pem", made)
     show(f"{into / role}.pem, {into / role}.key")
