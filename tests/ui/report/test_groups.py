@@ -112,7 +112,7 @@ def test_too_few_trials_say_nothing() -> None:
 
 def test_what_only_one_run_has() -> None:
     primary, standby = differences(report(power_loss(), standby_fault(), compare=True))
-    assert (primary.after, standby.before) == (None, None)
+    assert (primary.after_spread, standby.before_spread) == (None, None)
     assert primary.meaning == "only in one of the two"
 
 
@@ -133,8 +133,8 @@ def test_runs_of_the_same_name_are_told_apart(tmp_path: Path) -> None:
 
 
 def test_predictions_that_are_off_are_listed() -> None:
-    assert [one.name for one in offs(groups_of(report(power_loss())))] == []
-    assert "reaction" in [one.name for one in offs(groups_of(report(five(4.0))))]
+    assert [phase.phase for _, phase in offs(groups_of(report(power_loss())))] == []
+    assert "reaction" in [phase.phase for _, phase in offs(groups_of(report(five(4.0))))]
 
 
 def test_checks_are_counted_over_all_trials() -> None:

@@ -1,7 +1,7 @@
 """Two runs beside each other: is a median greater, can so few trials say so, and which helpers differ? Pure."""
 
 import math
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from itertools import product
 
@@ -28,8 +28,6 @@ class Difference:
     """
 
     key: Key
-    before: Group | None
-    after: Group | None
     before_spread: Spread | None
     after_spread: Spread | None
     change: float | None
@@ -43,7 +41,7 @@ def differences(report: Report) -> tuple[Difference, ...]:
     """Return every later run beside the first; nothing where the report doesn't compare."""
     if not report.compare:
         return ()
-    first, *others = ({_kind(group.key): group for group in groups} for groups in pools(report))
+    first, *others = ({replace(group.key, run=""): group for group in groups} for groups in pools(report))
     names = [run.name for run in report.runs[1:]]
     return tuple(
         _difference(replace(kind, run=name), first.get(before), other.get(after))
@@ -70,10 +68,6 @@ def _beside(first: Mapping[Key, Group], other: Mapping[Key, Group]) -> Iterator[
             yield Key(name, fault, role), before, after
 
 
-def _kind(key: Key) -> Key:
-    return Key(key.cluster, key.fault, key.role)
-
-
 def _difference(key: Key, before: Group | None, after: Group | None) -> Difference:
     one, two = before.writes if before else (), after.writes if after else ()
     first, second = before.write_spread if before else None, after.write_spread if after else None
@@ -83,7 +77,7 @@ def _difference(key: Key, before: Group | None, after: Group | None) -> Differen
         ratio = second.median / first.median if first.median else None
     interval = difference_interval(one, two)
     meaning, tone = _meaning(first, second, interval)
-    return Difference(key, before, after, first, second, change, ratio, interval, meaning, tone)
+    return Difference(key, first, second, change, ratio, interval, meaning, tone)
 
 
 def _meaning(first: Spread | None, second: Spread | None, interval: Interval | None) -> tuple[str, str]:
@@ -148,8 +142,8 @@ def _gain(first: Run, later: Run) -> HelperGain:
     return HelperGain(
         first=first.name,
         later=later.name,
-        only_first=_sorted(name for name, on in before.items() if on and not after.get(name)),
-        only_later=_sorted(name for name, on in after.items() if on and not before.get(name)),
+        only_first=tuple(sorted(name for name, on in before.items() if on and not after.get(name))),
+        only_later=tuple(sorted(name for name, on in after.items() if on and not before.get(name))),
         besides=_besides(first.started, later.started),
         recorded=bool(before and after),
     )
@@ -157,10 +151,6 @@ def _gain(first: Run, later: Run) -> HelperGain:
 
 def _helpers(run: Run) -> dict[str, bool]:
     return run.started.helpers if run.started else {}
-
-
-def _sorted(names: Iterable[str]) -> tuple[str, ...]:
-    return tuple(sorted(names))
 
 
 def _besides(first: RunStarted | None, later: RunStarted | None) -> tuple[str, ...]:

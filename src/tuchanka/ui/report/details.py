@@ -18,12 +18,8 @@ from tuchanka.ui.report.wording import (
     never,
     seconds,
     signed,
-    why_no_dual,
-    why_no_margin,
     why_no_reaction,
     why_no_read_reaction,
-    why_not_restored,
-    why_unknown_loss,
 )
 
 
@@ -42,8 +38,7 @@ def details(verdict: Verdict) -> list[Figure]:
         Figure(
             "of these, lost",
             count(commits.lost),
-            why_unknown_loss(verdict)
-            or (f"test writes {_ranges(verdict)}" if commits.lost else "all were found afterwards"),
+            _describe_lost(verdict),
             tone="bad" if commits.lost or commits.lost is None else "good",
         ),
         Figure(
@@ -68,10 +63,10 @@ def details(verdict: Verdict) -> list[Figure]:
         Figure(
             "Two primaries at once",
             never(safety.dual_primary_s),
-            why_no_dual(verdict) or "as reported by the nodes",
+            "the nodes' roles were not probed" if safety.dual_primary_s is None else "as reported by the nodes",
             tone="bad" if safety.dual_primary_s or safety.dual_primary_s is None else "good",
         ),
-        Figure("Margin between the primaries", _margin(verdict), why_no_margin(verdict) or _margin_bounds(verdict)),
+        _describe_margin(verdict),
         Figure(
             "One address on two nodes",
             never(safety.vip_shared_s),
@@ -88,11 +83,7 @@ def details(verdict: Verdict) -> list[Figure]:
             if (alone_s := verdict.restoration.alone_s) is not None
             else []
         ),
-        Figure(
-            "Healthy again",
-            seconds(verdict.restoration.restored_s),
-            why_not_restored(verdict) or "from the restore's start",
-        ),
+        Figure("Healthy again", seconds(verdict.restoration.restored_s), _describe_restore(verdict)),
         Figure(
             "Reads failed / stale",
             f"{count(service.failed_reads)} / {count(service.stale_reads)}",
@@ -167,24 +158,30 @@ def _fenced(one: Fencing) -> Figure:
     return Figure(name, f"after {seconds(one.seconds)}", words)
 
 
-def _ranges(verdict: Verdict) -> str:
-    """Return the lost sequence numbers as ranges, in order."""
-    return ", ".join(str(low) if low == high else f"{low}{NONE}{high}" for low, high in verdict.commits.lost_ranges)
+def _describe_lost(verdict: Verdict) -> str:
+    """Return the numbers of the lost writes as ranges, or why there are none."""
+    if verdict.commits.lost is None:
+        return "the commits were never counted"
+    if not verdict.commits.lost:
+        return "all were found afterwards"
+    ranges = (str(low) if low == high else f"{low}{NONE}{high}" for low, high in verdict.commits.lost_ranges)
+    return f"test writes {', '.join(ranges)}"
+
+
+def _describe_restore(verdict: Verdict) -> str:
+    """Return from when the restore's time counts, or why there is none."""
+    if verdict.restoration.restored_s is not None:
+        return "from the restore's start"
+    return "never healthy after the restore" if verdict.restoration.began else "nothing was restored"
 
 
 def _there(survived: int | None) -> str:
     return "" if survived is None else f"; {survived} were committed"
 
 
-def against(verdict: Verdict | None) -> str:
-    """Return what was predicted, where anything was."""
-    if verdict is None or verdict.predicted_s is None:
-        return ""
-    return f"{seconds(verdict.predicted_s)} predicted"
-
-
 def _longer(verdict: Verdict) -> str:
-    return ", ".join(filter(None, (verdict.service.noticed_late, against(verdict))))
+    predicted = "" if verdict.predicted_s is None else f"{seconds(verdict.predicted_s)} predicted"
+    return ", ".join(filter(None, (verdict.service.noticed_late, predicted)))
 
 
 def _uncounted(verdict: Verdict) -> str:
@@ -193,15 +190,15 @@ def _uncounted(verdict: Verdict) -> str:
     return f"{count(verdict.commits.uncounted)} of them after the count, while the cluster was repaired"
 
 
-def _margin(verdict: Verdict) -> str:
-    return NONE if verdict.safety.margin_s is None else signed(verdict.safety.margin_s)
-
-
-def _margin_bounds(verdict: Verdict) -> str:
-    told = "from the old primary's last sighting to the new primary's first"
-    if verdict.safety.margin_least_s is None or verdict.safety.margin_most_s is None:
-        return told
-    return f"{told}; between {signed(verdict.safety.margin_least_s)} and {signed(verdict.safety.margin_most_s)}"
+def _describe_margin(verdict: Verdict) -> Figure:
+    """Return the time between the old primary and the new primary, with its bounds if they are known."""
+    name, safety = "Margin between the primaries", verdict.safety
+    if safety.margin_s is None:
+        return Figure(name, NONE, "the primary did not change")
+    remark = "from the old primary's last sighting to the new primary's first"
+    if safety.margin_least_s is not None and safety.margin_most_s is not None:
+        remark += f"; between {signed(safety.margin_least_s)} and {signed(safety.margin_most_s)}"
+    return Figure(name, signed(safety.margin_s), remark)
 
 
 # The summary for people in a hurry: few figures.

@@ -11,7 +11,7 @@ from urllib.parse import quote
 import jinja2
 from markupsafe import Markup
 
-from tuchanka.measure.analysis.verdict import Verdict
+from tuchanka.measure.analysis.verdict import PhaseSum, Verdict
 from tuchanka.measure.events.kinds import WORDS
 from tuchanka.ui.diagram.draw import svg
 from tuchanka.ui.diagram.plan import planned
@@ -44,7 +44,7 @@ from tuchanka.ui.report.tables import (
     tally,
 )
 from tuchanka.ui.report.transactions import Transactions, transactions
-from tuchanka.ui.report.wording import Figure, clean, seconds, title, why_no_reaction
+from tuchanka.ui.report.wording import Figure, clean, seconds, title
 from tuchanka.ui.svg import element
 
 # So few trials are read one after the other: they lie open.
@@ -73,7 +73,7 @@ def _with_figure(headline: str) -> Markup:
 
 
 _ENVIRONMENT.filters["with_figure"] = _with_figure
-_ENVIRONMENT.globals |= {"figures": wording, "WORDS": WORDS, "colour": phases.colour}
+_ENVIRONMENT.globals |= {"figures": wording, "WORDS": WORDS, "colour": phases.colour, "clean": clean}
 _ENVIRONMENT.globals |= {"OBJECTIVES_HEAD": OBJECTIVES_HEAD, "NODES_HEAD": NODES_HEAD, "notes": notes}
 _ENVIRONMENT.globals |= {"drill_records": drill_records, "summarize_application": summarize_application}
 _STATIC = jinja2.Environment(loader=jinja2.PackageLoader("tuchanka.ui.report", "static"), autoescape=False)  # noqa: S701 - our own style sheet, no values in it
@@ -91,7 +91,7 @@ class _Cluster:
     rows: list[GroupRow]
     distributions: Markup | None
     anatomy: Markup | None
-    offs: list[phases.Off]
+    offs: list[tuple[Group, PhaseSum]]
     points: tuple[list[str], list[tuple[Group, list[str]]]]
     picture: Markup | None
 
@@ -123,7 +123,8 @@ def render_html(report: Report) -> str:
     verdicts = report.verdicts
     clusters = [_cluster(report, name, list(own)) for name, own in groupby(groups, key=lambda one: one.key.cluster)]
     single = report.trials[0] if len(verdicts) == 1 else None
-    page = _ENVIRONMENT.get_template("report.html.j2").render(
+    return _render_page(
+        "report.html.j2",
         report=report,
         headline=headline(report),
         key_figures=[] if report.compare or not verdicts else key_figures(verdicts, totals(verdicts)),
@@ -146,19 +147,14 @@ def render_html(report: Report) -> str:
         shown=lambda one: _shown(report, one),
         open=len(verdicts) <= OPEN,
         beside=[(one, others) for one in groups if any(others := figures_elsewhere(report, one))],
-        definitions=definitions(),
-        why_no_reaction=why_no_reaction,
-        title=title,
-        clean=clean,
-        style=Markup(_STATIC.get_template("report.css").render()),  # noqa: S704 - our own style sheet
     )
-    return _STACKS.sub(_labelled, page)
 
 
 def _measured(report: Report) -> str:
     seen = measured(report)
     longest = max((trial for trial in report.trials if any(_harm(trial))), key=_harm, default=None)
-    page = _ENVIRONMENT.get_template("measured.html.j2").render(
+    return _render_page(
+        "measured.html.j2",
         report=report,
         headline=seen.headline,
         seen=seen,
@@ -167,10 +163,13 @@ def _measured(report: Report) -> str:
         head=HEAD,
         means=MEANS,
         open=OPEN,
-        definitions=definitions(),
-        clean=clean,
-        style=Markup(_STATIC.get_template("report.css").render()),  # noqa: S704 - our own style sheet
     )
+
+
+def _render_page(template: str, **values: object) -> str:
+    """Render the template of a whole page, with the style sheet and the definitions that its charts share."""
+    style = Markup(_STATIC.get_template("report.css").render())  # noqa: S704 - our own style sheet
+    page = _ENVIRONMENT.get_template(template).render(values, style=style, definitions=definitions())
     return _STACKS.sub(_labelled, page)
 
 

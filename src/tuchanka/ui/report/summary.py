@@ -123,8 +123,11 @@ def _all_or_none(values: Sequence[Any], reduce: Callable[[Sequence[Any]], Any]) 
 
 
 def _rounded(value: Any) -> Any:
+    """Return a value for JSON, with seconds to the millisecond, and with infinity as "never"."""
+    if isinstance(value, Spread):
+        return _rounded(asdict(value))
     if isinstance(value, float):
-        return round(value, DIGITS)
+        return "never" if math.isinf(value) else round(value, DIGITS)
     if isinstance(value, dict):
         return {key: _rounded(one) for key, one in value.items()}
     if isinstance(value, list | tuple):
@@ -165,27 +168,9 @@ def _group(group: Group) -> dict[str, Any]:
         "lost": group.lost,
         "acknowledged": group.judged,
         "predicted_s": group.predicted_s,
-        "reaction_s": _spread(group.write_spread),
-        "read_reaction_s": _spread(group.read_spread),
+        "reaction_s": _rounded(group.write_spread),
+        "read_reaction_s": _rounded(group.read_spread),
     }
-
-
-def _spread(found: Spread | None) -> dict[str, Any] | None:
-    """Return a sample in short for JSON, seconds to the millisecond."""
-    if found is None:
-        return None
-    return {
-        "count": found.count,
-        "away": found.away,
-        "never": found.never,
-        **{name: _seconds(getattr(found, name)) for name in ("median", "low", "high", "least", "worst")},
-        "interval": None if found.interval is None else [_seconds(bound) for bound in found.interval],
-    }
-
-
-def _seconds(value: float) -> float | str:
-    """Return seconds to the millisecond, infinity as "never"."""
-    return "never" if math.isinf(value) else round(value, 3)
 
 
 def _difference(one: Difference) -> dict[str, Any]:
@@ -195,10 +180,10 @@ def _difference(one: Difference) -> dict[str, Any]:
         "fault": one.key.fault,
         "target_role": one.key.role,
         "run": one.key.run,
-        "before": _spread(one.before_spread),
-        "after": _spread(one.after_spread),
-        "change_s": None if one.change is None else _seconds(one.change),
-        "ratio": None if one.ratio is None else round(one.ratio, 3),
-        "interval": None if one.interval is None else [_seconds(bound) for bound in one.interval],
+        "before": _rounded(one.before_spread),
+        "after": _rounded(one.after_spread),
+        "change_s": _rounded(one.change),
+        "ratio": _rounded(one.ratio),
+        "interval": _rounded(one.interval),
         "meaning": one.meaning,
     }

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from itertools import product
 from statistics import median
 
 from tuchanka.measure.analysis.checks.habits import HabitResult
@@ -9,7 +10,7 @@ from tuchanka.measure.analysis.commits import LoadFigures, Served
 from tuchanka.measure.analysis.verdict import Verdict
 from tuchanka.measure.events.journal import SELF, Fencing
 from tuchanka.topology.remarks import counted
-from tuchanka.ui.report.groups import Group, Key, Spread, spread
+from tuchanka.ui.report.groups import Group, Key
 from tuchanka.ui.report.wording import (
     NONE,
     away,
@@ -170,28 +171,29 @@ DEVICE, UNTOLD = "its device", "unknown"
 
 @dataclass(frozen=True, slots=True)
 class FencingRow:
-    """The fencings of one kind of trial in one way; ``failed``: how many failed, or were never done."""
+    """The fencings of one kind of trial in one way; ``failed``: how many failed, or were never done.
+
+    ``median`` and ``longest`` say how long those that succeeded took from the request on.
+    """
 
     key: Key
     how: str
     count: int
     failed: int
-    took: Spread | None
-
-    @property
-    def median(self) -> str:
-        """How long they took from the request on, the median of those that succeeded."""
-        return seconds(self.took.median) if self.took else NONE
-
-    @property
-    def longest(self) -> str:
-        """How long the longest of those took."""
-        return seconds(self.took.worst) if self.took else NONE
+    median: str
+    longest: str
 
 
 def fencing_rows(groups: Iterable[Group]) -> list[FencingRow]:
     """Return a row for each kind of trial and each way in which nodes were fenced in it."""
-    return [row for group in groups for row in _fencing_rows(group)]
+    rows = []
+    for group, how in product(groups, (DEVICE, SELF, UNTOLD)):
+        alike = [fencing for trial in group.trials for fencing in trial.verdict.fencing if fenced_as(fencing) == how]
+        if alike:
+            took = [fencing.seconds for fencing in alike if fencing.well and fencing.seconds is not None]
+            times = (seconds(median(took)), seconds(max(took))) if took else (NONE, NONE)
+            rows.append(FencingRow(group.key, how, len(alike), sum(not fencing.well for fencing in alike), *times))
+    return rows
 
 
 def fenced_as(one: Fencing) -> str:
@@ -204,7 +206,8 @@ def fenced_as(one: Fencing) -> str:
 def fencing_line(one: Fencing) -> str:
     """Return one fencing as a sentence."""
     if one.ended is None:
-        line = f"{one.target} was to be fenced by {one.by}, {_asked(one)}, and never was"
+        asked = f"requested {seconds(one.requested)} after the fault"
+        line = f"{one.target} was to be fenced by {one.by}, {asked}, and never was"
     elif not one.well:
         line = f"{one.by} could not fence {one.target}, and gave up {seconds(one.seconds)} after the request"
     elif one.itself:
@@ -219,22 +222,6 @@ def fencing_line(one: Fencing) -> str:
         device = f" (device {one.how})" if one.how else ""
         line = f"{one.target} fenced by {one.by}{device}, {seconds(one.seconds)} after the request"
     return clean(line)
-
-
-def _asked(one: Fencing) -> str:
-    return f"requested {seconds(one.requested)} after the fault"
-
-
-def _fencing_rows(group: Group) -> list[FencingRow]:
-    every = [one for trial in group.trials for one in trial.verdict.fencing]
-    found = []
-    for how in (DEVICE, SELF, UNTOLD):
-        ones = [one for one in every if fenced_as(one) == how]
-        if ones:
-            took = [one.seconds for one in ones if one.well and one.seconds is not None]
-            failed = sum(1 for one in ones if not one.well)
-            found.append(FencingRow(group.key, how, len(ones), failed, spread(took)))
-    return found
 
 
 # What was checked: each promise, how often it was kept, violated, or could not be checked.

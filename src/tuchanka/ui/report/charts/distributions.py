@@ -8,11 +8,12 @@ from collections.abc import Mapping, Sequence
 
 from markupsafe import Markup
 
-from tuchanka.ui.report.charts.lanes import element, group, log_height
+from tuchanka.ui.report.charts.lanes import log_height
 from tuchanka.ui.report.groups import Group, Key, Spread, write_reaction
 from tuchanka.ui.report.other_systems import OtherFigure
 from tuchanka.ui.report.runs import ReportedTrial
 from tuchanka.ui.report.wording import clean, seconds, title
+from tuchanka.ui.svg import element, group
 
 # Columns of their own for what has no place on a logarithmic axis, and how much room that leaves them.
 NOT_AWAY, NEVER, COLUMN, EDGE = 5.0, 95.0, 17.0, 4.0

@@ -13,8 +13,6 @@ from tuchanka.measure.events.kinds import RoleProbe
 from tuchanka.ui.report.wording import between, clean
 from tuchanka.ui.svg import element, group
 
-__all__ = ["Scale", "element", "group", "log_height"]
-
 
 class Scale:
     """Maps seconds to x."""
@@ -219,29 +217,22 @@ def marks(over: Chart, found: Iterable[Mark]) -> tuple[list[tuple[float, float, 
     return placed, deepest * LABEL_ROW
 
 
-def width(placed: Iterable[tuple[float, float, Mark]]) -> float:
-    """Return how wide a chart has to be for its labels."""
-    return max([WIDTH, *(x + 5 + len(mark.label) * CHARACTER for x, _, mark in placed)])
-
-
-def lines(placed: Iterable[tuple[float, float, Mark]], bottom: float) -> Markup:
-    """Return the marks' lines, from their labels down to ``bottom``."""
-    return group(
-        element("path", d=f"M{x:.0f} {level - 4:.0f}V{bottom:.0f}", class_=f"mark {mark.look}")
-        for x, level, mark in placed
-    )
-
-
-def labels(placed: Iterable[tuple[float, float, Mark]]) -> Markup:
-    """Return the marks' labels; the tooltip says more."""
-    return group(
-        element(
-            "text",
-            mark.label,
-            *([element("title", mark.hint)] if mark.hint else []),
-            x=x + 5,
-            y=level + 4,
-            class_=f"label {mark.look}",
-        )
-        for x, level, mark in placed
+def frame(title: str, over: Chart, parts: list[Markup], placed: list[tuple[float, float, Mark]], y: float) -> Markup:
+    """Return the SVG of lanes that end at ``y``, with the axis, and with a line and a label for each placed mark."""
+    lines, labels, width = [], [], WIDTH
+    for x, level, mark in placed:
+        tooltip = [element("title", mark.hint)] if mark.hint else []
+        lines.append(element("path", d=f"M{x:.0f} {level - 4:.0f}V{y + 4:.0f}", class_=f"mark {mark.look}"))
+        labels.append(element("text", mark.label, *tooltip, x=x + 5, y=level + 4, class_=f"label {mark.look}"))
+        width = max(width, x + 5 + len(mark.label) * CHARACTER)
+    return element(
+        "svg",
+        element("title", title),
+        group(lines),
+        *parts,
+        axis(over, y + 4),
+        group(labels),
+        viewBox=f"0 0 {width:.0f} {y + 44:.0f}",
+        class_="timeline",
+        role="img",
     )

@@ -10,7 +10,7 @@ from markupsafe import Markup
 from tuchanka.measure.analysis.trial_record import TrialRecord
 from tuchanka.measure.analysis.verdict import Verdict
 from tuchanka.ui.report.charts import lanes
-from tuchanka.ui.report.charts.lanes import LEFT, RIGHT, element
+from tuchanka.ui.report.charts.lanes import LEFT, RIGHT
 from tuchanka.ui.report.charts.phases import colour
 from tuchanka.ui.report.charts.timeline import (
     WRITES_HEIGHT,
@@ -22,6 +22,7 @@ from tuchanka.ui.report.charts.timeline import (
     write_kind,
 )
 from tuchanka.ui.report.wording import clean, seconds
+from tuchanka.ui.svg import element
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,10 +6,11 @@ from dataclasses import dataclass, replace
 from markupsafe import Markup
 
 from tuchanka.measure.analysis.phases import FIRST_WRITE, PHASES, POINTS
-from tuchanka.measure.analysis.verdict import Verdict, is_off
-from tuchanka.ui.report.charts.lanes import Scale, element, group
+from tuchanka.measure.analysis.verdict import PhaseSum, Verdict, is_off
+from tuchanka.ui.report.charts.lanes import Scale
 from tuchanka.ui.report.groups import Group
 from tuchanka.ui.report.wording import NONE, clean, seconds, signed
+from tuchanka.ui.svg import element, group
 
 WIDTH, RIGHT = 1000.0, 984.0
 CHARACTER = 7.6
@@ -27,17 +28,6 @@ class Row:
     reached: str
     remark: str
     off: bool
-
-
-@dataclass(frozen=True, slots=True)
-class Off:
-    """A prediction that the medians of a group show to be off; ``name`` is the phase, or the reaction."""
-
-    group: Group
-    name: str
-    predicted: str
-    measured: str
-    difference: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,22 +96,11 @@ def rows(verdict: Verdict) -> list[Row]:
     return found
 
 
-def offs(groups: Iterable[Group]) -> list[Off]:
-    """Return every prediction that the medians show to be off, the whole reactions first."""
-    every = [*groups]
-    whole = [(one, one.anatomy.whole) for one in every]
-    single = [(one, phase) for one in every for phase in one.anatomy.phases]
-    return [
-        Off(
-            group=one,
-            name=clean(phase.phase),
-            predicted=seconds(phase.predicted_s),
-            measured=seconds(phase.measured_s),
-            difference=_difference(phase.predicted_s, phase.measured_s),
-        )
-        for one, phase in whole + single
-        if phase.off
-    ]
+def offs(groups: Sequence[Group]) -> list[tuple[Group, PhaseSum]]:
+    """Return each prediction that the medians show to be off, with its group; the whole reactions come first."""
+    whole = [(kind, kind.anatomy.whole) for kind in groups]
+    single = [(kind, phase) for kind in groups for phase in kind.anatomy.phases]
+    return [(kind, phase) for kind, phase in whole + single if phase.off]
 
 
 def points(verdict: Verdict) -> list[tuple[str, str]]:

@@ -25,12 +25,11 @@ from tuchanka.ui.report.charts.lanes import (
     Chart,
     Mark,
     Observation,
-    element,
-    group,
     log_height,
 )
 from tuchanka.ui.report.tables import load_in_short
 from tuchanka.ui.report.wording import NONE, between, clean, seconds
+from tuchanka.ui.svg import element, group
 
 BEFORE_S, AFTER_S = 2.5, 1.0
 # Beats a second, of a trial's heartbeat.
@@ -97,18 +96,8 @@ def timeline(trial: TrialRecord, verdict: Verdict) -> Markup | None:
         parts.append(_reads(over, vip, own, last, y))
         y += READS_HEIGHT + GAP
     found, y = lanes.lanes(over, [*lanes.application(trial), *lanes.roles(trial), *lanes.addresses(trial)], y - 8)
-    parts += found
-    parts.append(lanes.axis(over, y + 4))
-    return element(
-        "svg",
-        element("title", f"Writes, reads and roles around the fault of trial {verdict.subject.trial}"),
-        lanes.lines(placed, y + 4),
-        *parts,
-        lanes.labels(placed),
-        viewBox=f"0 0 {lanes.width(placed):.0f} {y + 44:.0f}",
-        class_="timeline",
-        role="img",
-    )
+    title = f"Writes, reads and roles around the fault of trial {verdict.subject.trial}"
+    return lanes.frame(title, over, parts + found, placed, y)
 
 
 def overview(trial: TrialRecord, verdict: Verdict) -> Markup | None:
@@ -124,17 +113,7 @@ def overview(trial: TrialRecord, verdict: Verdict) -> Markup | None:
     found = [("writes", [Observation(due, kind, f"role {kind}") for due, kind in kinds]), *lanes.application(trial)]
     found += [*read_lanes(trial, zero), *lanes.roles(trial), *lanes.addresses(trial), *lanes.streams(trial)]
     parts, y = lanes.lanes(over, found, top + 12)
-    return element(
-        "svg",
-        element("title", f"All of trial {verdict.subject.trial}"),
-        lanes.lines(placed, y + 4),
-        *parts,
-        lanes.axis(over, y + 4),
-        lanes.labels(placed),
-        viewBox=f"0 0 {lanes.width(placed):.0f} {y + 44:.0f}",
-        class_="timeline",
-        role="img",
-    )
+    return lanes.frame(f"All of trial {verdict.subject.trial}", over, parts, placed, y)
 
 
 def read_lanes(trial: TrialRecord, zero: float) -> list[tuple[str, list[Observation]]]:
