@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from textwrap import fill
 
 from rich.console import Group, RenderableType
-from rich.table import Table
+from rich.table import Column, Table
 from rich.text import Text
 
 from tuchanka.measure.analysis.application import application_outages
@@ -112,14 +112,16 @@ def _lanes(trial: TrialRecord) -> Iterator[Text]:
     yield Text(f"{'':<12}{first}{last:>{LANE - len(first)}}", "dim")
 
 
+def _make_table(heading: str | Text, words: Sequence[str], figures: Sequence[str]) -> Table:
+    """Return an empty table with left-aligned columns of ``words``, and then right-aligned columns of ``figures``."""
+    return Table(*words, *(Column(name, justify="right") for name in figures), title=heading, title_justify="left")
+
+
 def trials_table(verdicts: Sequence[Verdict]) -> RenderableType:
     """Return a row per trial, and below it the problems of those that failed."""
-    table = Table(title="Trials", title_justify="left")
-    for column in ("#", "fault", "instance", "result"):
-        table.add_column(column)
     with_application = any(verdict.application for verdict in verdicts)
-    for column in (*COLUMNS, *(["application\noutage"] if with_application else [])):
-        table.add_column(column, justify="right")
+    figures = (*COLUMNS, "application\noutage") if with_application else COLUMNS
+    table = _make_table("Trials", ("#", "fault", "instance", "result"), figures)
     for one in verdicts:
         table.add_row(
             str(one.subject.trial),
@@ -145,9 +147,8 @@ def trials_table(verdicts: Sequence[Verdict]) -> RenderableType:
 def outages_table(report: Report) -> RenderableType:
     """Return a row per outage of what was measured by its connection string, and below it what is wrong."""
     seen = measured(report)
-    table = Table(title=seen.headline, title_justify="left")
-    for number, column in enumerate(OUTAGES):
-        table.add_column(column, justify="right" if 2 <= number < len(OUTAGES) - 1 else "left")
+    table = _make_table(seen.headline, OUTAGES[:2], OUTAGES[2:-1])
+    table.add_column(OUTAGES[-1])
     for one in seen.aways:
         table.add_row(*map(Text, one.cells))
     return Group(table if seen.aways else Text(seen.headline), *(Text(problem, "red") for problem in seen.problems))
@@ -155,12 +156,8 @@ def outages_table(report: Report) -> RenderableType:
 
 def load_table(loads: Sequence[LoadRow]) -> RenderableType:
     """Return what clients got of the load."""
-    table = Table(
-        title="Under load: acknowledged commits per second, and 99th percentile latency", title_justify="left"
-    )
-    table.add_column("trials")
-    for column in LOAD_HEAD:
-        table.add_column(column, justify="right")
+    heading = "Under load: acknowledged commits per second, and 99th percentile latency"
+    table = _make_table(heading, ("trials",), LOAD_HEAD)
     for one in loads:
         cells = zip(LOAD_HEAD, one.cells, strict=True)
         harm = "" if one.safe else "bold red"
@@ -179,20 +176,9 @@ def habits_table(habits: Sequence[LoadRow]) -> RenderableType:
 
 def groups_table(report: Report) -> RenderableType:
     """Return a row per kind of trial, and below it the trials that failed."""
-    table = Table(title=f"{len(report.verdicts)} trials", title_justify="left")
-    for column in ("cluster", "fault", "target"):
-        table.add_column(column)
-    for column in (
-        "trials",
-        "write outage\nmedian",
-        "95 % interval",
-        "worst",
-        "predicted",
-        "read outage\nmedian",
-        "lost",
-    ):
-        table.add_column(column, justify="right")
-    table.add_column("failed", justify="right")
+    writes = ("write outage\nmedian", "95 % interval", "worst", "predicted")
+    figures = ("trials", *writes, "read outage\nmedian", "lost", "failed")
+    table = _make_table(f"{len(report.verdicts)} trials", ("cluster", "fault", "target"), figures)
     for one in group_rows(groups_of(report)):
         table.add_row(
             *map(Text, (one.cluster, one.fault, one.target)),
@@ -207,11 +193,8 @@ def groups_table(report: Report) -> RenderableType:
 
 def differences_table(report: Report) -> RenderableType:
     """Return how the later runs differ from the first."""
-    table = Table(title=Text(f"compared with {clean(report.runs[0].name)}"), title_justify="left")
-    for column in ("run", "cluster", "fault", "target"):
-        table.add_column(column)
-    for column in ("before", "after", "difference", "ratio"):
-        table.add_column(column, justify="right")
+    heading = Text(f"compared with {clean(report.runs[0].name)}")
+    table = _make_table(heading, ("run", "cluster", "fault", "target"), ("before", "after", "difference", "ratio"))
     table.add_column("what it shows")
     for one in differences(report):
         table.add_row(
@@ -232,10 +215,8 @@ def has_phases(verdict: Verdict) -> bool:
 
 def phases_table(verdict: Verdict) -> RenderableType:
     """Return the phases of one trial, predicted and measured, and below them who was fenced, and how."""
-    table = Table(title=Text(f"Trial {verdict.subject.trial}: where the time went"), title_justify="left")
-    table.add_column("phase")
-    for column in ("predicted", "measured", "reached at"):
-        table.add_column(column, justify="right")
+    heading = Text(f"Trial {verdict.subject.trial}: where the time went")
+    table = _make_table(heading, ("phase",), ("predicted", "measured", "reached at"))
     table.add_column("difference")
     for row in phases.rows(verdict):
         if not row.colour:
