@@ -4,14 +4,12 @@ import os
 import signal
 import subprocess
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from tests.patience import HANGS_S, until
 from tests.real.leftovers import pids, read
 from tuchanka.machines import ssh
-from tuchanka.machines.ssh import Destination, SshNode
 
 MARK = f"test.{os.getpid()}.0"
 
@@ -87,17 +85,6 @@ def test_the_keeper_ends_what_still_runs_with_the_connection_and_spares_what_was
     for pid in pids():
         if f"{ssh.MARK}={MARK}.1" in read(pid / "environ").split("\0"):
             os.kill(int(pid.name), signal.SIGKILL)
-
-
-def test_an_orphan_is_ours_and_of_a_dead_process(tmp_path: Path) -> None:
-    node = SshNode(Destination("one", tmp_path / "config", tmp_path / "ssh"))
-    with subprocess.Popen(["true"]) as dead:
-        pass
-    lab = node._connection.lab
-    assert node._is_abandoned(f"{lab}.{dead.pid}.0.1")
-    assert not node._is_abandoned(f"{lab}.{os.getpid()}.0.1")
-    assert not node._is_abandoned(f"{lab}.{dead.pid}.0.{ssh.USERS}")
-    assert not node._is_abandoned(f"other.{dead.pid}.0.1")
 
 
 def test_a_keeper_that_hears_nothing_ends_with_what_still_runs() -> None:

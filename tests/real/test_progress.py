@@ -129,7 +129,6 @@ def test_work_outlives_a_lost_ssh_connection_and_the_command_finds_it_again(tmp_
             await node.disconnect()
             reported.clear()
             await reported.wait()
-            await node.tidy()
             await node.run(["touch", "/run/go"])
             return (await following).stdout
 

@@ -174,18 +174,6 @@ def test_a_command_is_killed_with_its_caller(node: SshNode, lab: RealLab) -> Non
 
 
 @pytest.mark.parametrize("node", ["by sudo"], indirect=True)
-def test_tidy_ends_what_a_dead_process_has_left_running(node: SshNode, lab: RealLab) -> None:
-    with subprocess.Popen(["true"]) as dead:
-        pass
-    marks = [f"{owner}.{dead.pid}.0.0" for owner in (node._connection.lab, "another")]
-    for mark in marks:
-        lab.execute(NAME, "sh", "-c", f"TUCHANKA_RUN={mark} setsid sleep 4321 > /dev/null 2>&1 &")
-    asyncio.run(node.tidy())
-    (spared,) = sleepers(lab).split()
-    lab.execute(NAME, "kill", spared)
-
-
-@pytest.mark.parametrize("node", ["by sudo"], indirect=True)
 def test_a_frozen_machine_costs_no_more_than_the_deadline_and_keeps_no_orphan(
     node: SshNode, disturbed: RealLab
 ) -> None:

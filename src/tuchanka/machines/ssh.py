@@ -99,7 +99,6 @@ KEEPER = with_variables(Path(__file__).with_name("keeper.sh").read_text(encoding
 sshd takes hours to notice a connection that was cut without a word, so an empty line says that we are still there.
 A command that still runs is known by its timeout(1). What one that has ended left running (a database) is spared.
 """
-MARKS = f"cat /proc/[0-9]*/environ 2>/dev/null | tr '\\0' '\\n' | sed -n 's/^{MARK}=//p' | sort -u"
 
 
 def clean_line(argv: Sequence[str], become: Sequence[str], variables: Mapping[str, str] | None = None) -> str:
@@ -314,7 +313,7 @@ class Connection:
         self.destination = destination
         # Another host may reach the same machine, and have a lab in a folder of the same name.
         place = f"{platform.node()}:{destination.socket}"
-        self.lab = hashlib.sha256(place.encode()).hexdigest()[:12]
+        self._lab = hashlib.sha256(place.encode()).hexdigest()[:12]
         """What the marks of all our commands on this machine begin with."""
         self._master: Master | None = None
         self._connecting = threading.Lock()  # calls of the API run in several threads
@@ -329,7 +328,7 @@ class Connection:
         with self._connecting:
             if self._master is None or not self._master.lives():
                 self.close()
-                self._master = Master(self.destination, f"{self.lab}.{os.getpid()}")
+                self._master = Master(self.destination, f"{self._lab}.{os.getpid()}")
             return self._master
 
     async def connected(self) -> Master:
@@ -347,15 +346,6 @@ class Connection:
                 )
             self._unended -= left
         return master
-
-    async def end(self, marks: Iterable[str]) -> None:
-        """End the commands with these marks.
-
-        Raises:
-            MachineError: the machine can't be reached, or doesn't end them.
-        """
-        self._unended |= set(marks)
-        await self.connected()
 
     @asynccontextmanager
     async def session(self, seconds: float) -> AsyncIterator[tuple[Master, str]]:
@@ -549,20 +539,6 @@ class SshNode(Executor):
             return await self.reached("multi-user.target")
 
         await wait_until(booted, deadline_s=BOOT_S, what=f"the boot of {self.name}")
-
-    async def tidy(self) -> None:
-        """End what a killed process of this host has left running on the machine.
-
-        Raises:
-            MachineError: the machine can't be reached.
-        """
-        marks = (await self.run(["sh", "-c", MARKS])).stdout.split()
-        await self._connection.end([mark for mark in marks if self._is_abandoned(mark)])
-
-    def _is_abandoned(self, mark: str) -> bool:
-        lab, _, rest = mark.partition(".")
-        owner, _, number = rest.partition(".")
-        return lab == self._connection.lab and not number.endswith(USERS) and not Path(f"/proc/{owner}").exists()
 
     async def disconnect(self) -> None:
         """End the connection at once, with the commands that go through it: the machine's power was cut."""
