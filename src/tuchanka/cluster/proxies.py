@@ -1,4 +1,4 @@
-"""Keeps planned work from the clients of an instance's proxies: pauses PgBouncer, or suspends HAProxy's checks.
+"""Keeps planned work from the clients of an instance's proxies, by pausing PgBouncer.
 
 Each proxy resumes its clients by itself: as soon as another node is the primary, or when the lease is not renewed.
 """
@@ -21,7 +21,6 @@ RENEW_S = LEASE_S / 6
 BEGIN = 'systemctl is-active --quiet "$1"; systemctl stop "$2"; echo "$3" > "$4"'
 # Without a lease the pause lasts until HAProxy has a primary, which is at once unless the primary has just restarted.
 END = 'rm -f "$1"; while systemctl is-active --quiet "$2"; do sleep 0.05; done'
-EXEMPT = 'test ! -e "$3"; echo "$1" > "$2.new"; mv "$2.new" "$2"'
 
 
 @asynccontextmanager
@@ -45,21 +44,6 @@ async def pause_clients(deployment: Deployment, instance: Instance, primary: str
             yield
     finally:
         await together(*(_ask(machine, "sh", "-c", END, "resume", names.lease, names.pause) for machine in running))
-
-
-@asynccontextmanager
-async def suspend_checks(deployment: Deployment, instance: Instance, node: str) -> AsyncIterator[None]:
-    """Run the block while HAProxy keeps ``node`` as the primary, if it is that, even though its role check is silent.
-
-    Only a proxy that ``apply`` has not updated yet needs this; a proxy with a route keeps its last primary anyway.
-    """
-    machines = [deployment.machine(name) for name in (instance.proxy.machines if instance.proxy else ())]
-    names = ProxyNames(instance.name)
-    exempt = ("sh", "-ec", EXEMPT, "exempt", node, names.exemption, names.route)
-    if any(await together(*(_ask(machine, *exempt) for machine in machines))):
-        await asyncio.sleep(RENEW_S)  # proxy-watch reads the file several times meanwhile
-    async with _renew_lease(machines, *exempt):
-        yield
 
 
 async def is_paused(deployment: Deployment, instance: Instance) -> bool:

@@ -63,11 +63,6 @@ class ProxyNames:
         return f"proxy-watch@{self.instance}.service"
 
     @property
-    def exemption(self) -> str:
-        """The lease by which a proxy without a ``route`` keeps a node whose role check is about to restart."""
-        return f"/run/proxy-exemption-{self.instance}"
-
-    @property
     def route(self) -> str:
         """HAProxy's map with the last primary; it outlives the proxy's programs, but not a reboot."""
         return f"/run/proxy-route-{self.instance}"

@@ -9,7 +9,6 @@ from importlib import resources
 
 from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.cluster.proxies import suspend_checks
 from tuchanka.machines.base import Node
 from tuchanka.machines.unattended import run_to_its_end
 from tuchanka.services.templating import fill
@@ -43,7 +42,6 @@ async def restart_patroni(
         key = f"{NAMESPACE}{names.scope}/members/{node.name}"
         arguments = [names.patroni, names.config, endpoints(deployment.topology, cluster), key]
         arguments += ["pause" if pauses else "paused", str(wait_s)]
-        async with suspend_checks(deployment, instance, node.name):
-            await run_to_its_end(node, f"restart of {names.patroni}", script, arguments, 4 * wait_s)
+        await run_to_its_end(node, f"restart of {names.patroni}", script, arguments, 4 * wait_s)
     if pauses:
         await together(*(node.run(["sh", "-c", disarm]) for node in nodes))
