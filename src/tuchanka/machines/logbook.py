@@ -127,19 +127,10 @@ class Logbook:
 
 def _thin_out(folder: Path) -> None:
     """Remove the oldest logs of commands that have ended."""
-    ended = [file for file in folder.iterdir() if (match := NAME.fullmatch(file.name)) and not _runs(match[1])]
+    pids = {file: match[1] for file in folder.iterdir() if (match := NAME.fullmatch(file.name))}
+    ended = [file for file, pid in pids.items() if not Path("/proc", pid).exists()]
     for file in sorted(ended)[: -(KEPT - 1)]:
         file.unlink(missing_ok=True)
-
-
-def _runs(pid: str) -> bool:
-    try:
-        os.kill(int(pid), 0)
-    except ProcessLookupError, OverflowError:
-        return False
-    except PermissionError:
-        return True
-    return True
 
 
 CURRENT: ContextVar[Logbook | None] = ContextVar("logbook", default=None)

@@ -10,7 +10,7 @@ from tuchanka.topology.instance import Instance
 from tuchanka.topology.services import Job
 from tuchanka.topology.types import Cluster, Topology
 
-CRON, STATEMENTS, AUDIT = "pg_cron", "pg_stat_statements", "pgaudit"
+CRON, AUDIT = "pg_cron", "pgaudit"
 TEMPLATE = "template1"
 PURGE = Job(
     "purge what pg_cron has noted",

@@ -88,8 +88,8 @@ def test_each_stage_ends_in_a_snapshot_of_every_machine(folder: StateFolder):
         **dict.fromkeys(NODES, ("create", "install", "setup")),
         WITNESS: ("create", "install"),
     }
-    assert [lab.reached(name) for name in (*NODES, WITNESS)] == ["setup", "setup", "install"]
-    assert lab.reached("never made") is None
+    assert [lab.stages(name)[-1] for name in (*NODES, WITNESS)] == ["setup", "setup", "install"]
+    assert lab.stages("never made") == ()
 
 
 def test_setup_makes_the_stages_before_it(folder: StateFolder):
@@ -195,7 +195,7 @@ def test_a_rollback_that_was_killed_before_the_disk_changed_is_not_taken_for_a_s
     provider.before = before
     with pytest.raises(Killed):
         roll_back(lab, "install")
-    assert "install" in {lab.reached(name) for name in NODES}
+    assert "install" in {lab.stages(name)[-1] for name in NODES}
     provider.before = lambda _: None
     run(pipeline.setup, lab)
     assert disks(provider) == expected
@@ -206,7 +206,7 @@ def test_a_rollback_to_a_snapshot_of_ones_own_keeps_the_stages_before_it(folder:
     run(pipeline.setup, lab)
     asyncio.run(pipeline.take_snapshot(lab, "mine", Silent()))
     roll_back(lab, "mine")
-    assert [lab.reached(name) for name in (*NODES, WITNESS)] == ["setup", "setup", "install"]
+    assert [lab.stages(name)[-1] for name in (*NODES, WITNESS)] == ["setup", "setup", "install"]
 
 
 def test_a_record_that_can_not_be_read_is_one_line(folder: StateFolder):

@@ -14,7 +14,7 @@ from tuchanka.base.errors import MachineError
 from tuchanka.base.files import File
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
-from tuchanka.cluster.deployment.model import secrets_of
+from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.manage.install import renewal
 from tuchanka.stacks.pacemaker import configuration
@@ -62,7 +62,7 @@ def test_corosync_is_reloaded_only_when_every_running_node_has_the_key(
 
     monkeypatch.setattr(configuration, "observe_for_decision", observe)
     lab: Any = SimpleNamespace(topology=TOPOLOGY, folder=StateFolder(tmp_path), machine=nodes.get, made=bool)
-    lab.path, lab.secrets = tmp_path, lambda: secrets_of(lab)
+    lab.path, lab.secrets = tmp_path, lambda: Deployment.secrets(lab)
     use_stack(SimpleNamespace(observe=observe))
     lab.secrets()
     renewal.renew(lab, renewal.Renewable.PASSWORDS)

@@ -39,10 +39,8 @@ from tuchanka.cluster.deployment.majority import (
 from tuchanka.cluster.deployment.model import needed_by
 from tuchanka.cluster.deployment.shared_state import (
     CONFLICT,
-    STATE,
     STATE_SCRIPT,
     choose_copy,
-    fetch_state,
     node_names,
     reach_like,
     server_of,
@@ -54,8 +52,6 @@ from tuchanka.cluster.state_store.record import preview_migration
 from tuchanka.machines.providers.machine import Executor
 from tuchanka.machines.servers import Server
 from tuchanka.topology.types import Topology
-
-__all__ = ["STATE", "GuardedServer", "Hold", "LockLost", "NoMajority", "fetch_state", "server_of"]
 
 T = TypeVar("T")
 LET_GO_S = 3.0

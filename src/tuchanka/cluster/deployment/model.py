@@ -69,8 +69,9 @@ class Deployment(ABC):
         """
 
     def secrets(self) -> Secrets:
-        """Return the passwords and keys, made on the first call."""
-        return secrets_of(self)
+        """Return the passwords and keys in the state folder; those that the topology needs are made if missing."""
+        of_stacks = (name for cluster in self.topology.clusters for name in cluster.traits.secrets)
+        return ensure_secrets(self.folder, (*registry.secrets(self.topology), *of_stacks))
 
     def stages(self, name: str) -> tuple[str, ...]:
         """Return the stages that the machine has completed, in order; ``create`` claims a server."""
@@ -113,10 +114,6 @@ class Lab(Deployment):
         """Return the machines that the clusters need: the witness, the service machines, and the nodes."""
         return tuple(map(self.machine, needed_by(self.topology, clusters)))
 
-    def reached(self, name: str) -> str | None:
-        """Return the machine's last completed stage (``create``, ``install``, ``setup``); ``None`` before any."""
-        return next(reversed(self.stages(name)), None)
-
     def snapshots(self) -> set[str]:
         """Return the names of all snapshots that any machine has."""
         made = [machine.name for machine in self.topology.machines if self.made(machine.name)]
@@ -140,9 +137,3 @@ def needed_by(topology: Topology, clusters: Sequence[Cluster]) -> tuple[str, ...
     witness = [topology.witness.name] if topology.witness and any(cluster.witness for cluster in clusters) else []
     nodes = (node.name for cluster in clusters for node in cluster.nodes)
     return (*witness, *(machine.name for machine in topology.services), *nodes)
-
-
-def secrets_of(deployment: Deployment) -> Secrets:
-    """Return the secrets in the state folder, with all that the topology needs."""
-    of_stacks = (name for cluster in deployment.topology.clusters for name in cluster.traits.secrets)
-    return ensure_secrets(deployment.folder, (*registry.secrets(deployment.topology), *of_stacks))

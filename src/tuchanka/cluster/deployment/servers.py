@@ -9,7 +9,7 @@ from typing import Self
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.deployment.folder import TOPOLOGY, USERS_ROOT, StateFolder
 from tuchanka.cluster.deployment.hold import GuardedServer, Hold
-from tuchanka.cluster.deployment.model import Deployment, Way, needed_by, secrets_of
+from tuchanka.cluster.deployment.model import Deployment, Way, needed_by
 from tuchanka.cluster.deployment.secrets import Secrets
 from tuchanka.cluster.deployment.shared_state import find_last_copy, server_of
 from tuchanka.cluster.state_store.record import COPIES
@@ -76,7 +76,7 @@ class Servers(Deployment):
             raise DeploymentError(
                 "tuchanka has no passwords or keys for an adopted cluster", where=self.topology.source
             )
-        return secrets_of(self)
+        return super().secrets()
 
 
 @dataclass(frozen=True, slots=True)

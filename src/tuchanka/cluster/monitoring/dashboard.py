@@ -3,7 +3,7 @@
 from typing import Any
 
 SOURCE = {"type": "prometheus", "uid": "${datasource}"}
-GOOD, BAD, NEUTRAL = "green", "red", "blue"
+GOOD, BAD = "green", "red"
 WIDTH = 24
 
 

@@ -9,12 +9,12 @@ from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.stack import machine_files, require_part, stack_of
 from tuchanka.cluster.deployment.folder import STAGES
-from tuchanka.cluster.deployment.hold import STATE
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.record import RECORD, REPLACED
 from tuchanka.cluster.deployment.secrets import certificate_files, forget_certificates
 from tuchanka.cluster.deployment.servers import Bare, Servers
+from tuchanka.cluster.deployment.shared_state import STATE
 from tuchanka.cluster.deployment.system import SECOND_LINK, system_files
 from tuchanka.machines.base import Node, Power, TwoLinks, make_ready
 from tuchanka.manage.apply import changes
