@@ -133,10 +133,10 @@ def test_what_the_bios_resets_again_was_reset_once():
 
 def test_libvirt_finds_its_user_on_every_host():
     passwd = "root:x:0:0::/root:/bin/sh\n"
-    with_it = hypervisor.with_user(passwd)
+    with_it = hypervisor.with_account(passwd, hypervisor.ACCOUNT["passwd"])
     assert with_it.startswith(passwd)
     assert with_it.count("libvirt-qemu:") == 1
-    assert hypervisor.with_user(with_it) == with_it
+    assert hypervisor.with_account(with_it, hypervisor.ACCOUNT["passwd"]) == with_it
 
 
 @pytest.mark.parametrize(

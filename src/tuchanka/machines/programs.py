@@ -109,14 +109,14 @@ def run_now(
     return _outcome(argv, began, done.returncode, output, check=check, where=where, hint=hint)
 
 
-async def start_daemon(module: str, spec: Path, *, enter: Sequence[str], log: Path) -> None:
-    """Start ``python -m MODULE SPEC`` in a session of its own, so that it outlives this process.
+async def start_daemon(module: str, argument: Path, *, enter: Sequence[str], log: Path) -> None:
+    """Start ``python -m MODULE ARGUMENT`` in a session of its own, so that it outlives this process.
 
     ``enter`` is put before the command, and leads into the daemon's control group and namespace.
     """
     with log.open("ab") as output:
         starter = await asyncio.create_subprocess_exec(
-            *(*enter, "setsid", "--fork", sys.executable, "-m", module, str(spec)),
+            *(*enter, "setsid", "--fork", sys.executable, "-m", module, str(argument)),
             stdin=asyncio.subprocess.DEVNULL,
             stdout=output,
             stderr=output,

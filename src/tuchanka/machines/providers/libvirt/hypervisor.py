@@ -3,19 +3,18 @@
 libvirt has its places in the file system built in. Here it has a mount namespace in which these are the lab's
 folders, so that the host's own libvirt, its networks and its machines are never touched.
 
-Started as ``python -m tuchanka.machines.providers.libvirt.hypervisor SPEC`` with a ``LibvirtSpec`` as JSON file. It
+Started as ``python -m tuchanka.machines.providers.libvirt.hypervisor FOLDER`` with the lab's state folder. It
 outlives the command that started it. When it is killed its daemons end, and the machines run on: the next one finds
 them.
 """
 
 import asyncio
 import contextlib
-import json
 import os
 import re
 import sys
 import time
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from pathlib import Path
 
 from tuchanka.base.errors import HostError
@@ -57,11 +56,6 @@ class LibvirtPaths:
         """The file with the output of the lab's libvirt daemons."""
         return self.folder / "daemons.log"
 
-    @property
-    def spec(self) -> Path:
-        """The JSON file with the ``LibvirtSpec`` from which the daemons are started."""
-        return self.folder / "spec.json"
-
     def process(self, machine: str) -> Path:
         """Return the file with the PID of a machine's QEMU."""
         return self.folder / "run" / "qemu" / f"{machine}.pid"
@@ -73,6 +67,7 @@ USER = "libvirt-qemu"
 """Whom Debian's libvirt looks for when it starts, even where its machines run as root."""
 USER_ID = 64055
 """As in Debian (base-passwd, users-and-groups)."""
+ACCOUNT = {"passwd": f"{USER}:x:{USER_ID}:{USER_ID}::/:/usr/sbin/nologin", "group": f"{USER}:x:{USER_ID}:"}
 FILES = {
     "libvirtd.conf": """\
 auth_unix_ro = "none"
@@ -96,17 +91,7 @@ max_backups = 1
 }
 
 
-def with_user(passwd: str) -> str:
-    """Return the text of /etc/passwd with the user that libvirt looks for."""
-    return _with(passwd, f"{USER}:x:{USER_ID}:{USER_ID}::/:/usr/sbin/nologin")
-
-
-def with_group(group: str) -> str:
-    """Return the text of /etc/group with the group ``libvirt-qemu``, which is added if it is missing."""
-    return _with(group, f"{USER}:x:{USER_ID}:")
-
-
-def _with(text: str, entry: str) -> str:
+def with_account(text: str, entry: str) -> str:
     """Return the text of /etc/passwd or /etc/group with ``entry`` appended, unless it has libvirt's account."""
     there = any(line.startswith(f"{USER}:") for line in text.splitlines())
     return text if there else f"{text}{entry}\n"
@@ -186,21 +171,10 @@ START_S = 30.0
 WITH_PARENT = ("setpriv", "--pdeathsig", "KILL", "--")
 
 
-@dataclass(frozen=True, slots=True)
-class LibvirtSpec:
-    """What the daemon needs to know, in JSON's types: the lab's state folder, and that of its libvirt."""
-
-    lab: str
-    folder: str
-
-
 def furnish(paths: LibvirtPaths) -> None:
     """Create the directories, account files and configuration of the lab's private libvirt."""
-    for name, text in (
-        ("passwd", with_user(Path("/etc/passwd").read_text())),
-        ("group", with_group(Path("/etc/group").read_text())),
-    ):
-        (paths.folder / name).write_text(text)
+    for name, entry in ACCOUNT.items():
+        (paths.folder / name).write_text(with_account(Path("/etc", name).read_text(), entry))
     for place, ours in paths.places.items():
         if not ours.is_file():
             ours.mkdir(parents=True, exist_ok=True)
@@ -220,9 +194,8 @@ def isolate(paths: LibvirtPaths, network: Path) -> None:
         linux.mount_bind(ours, Path(place))
 
 
-async def keep_daemons(spec: LibvirtSpec) -> None:
+async def keep_daemons(lab: LabPaths, paths: LibvirtPaths) -> None:
     """Run virtlogd, libvirtd and the listener for their events; return when one of them ends."""
-    lab, paths = LabPaths(Path(spec.lab)), LibvirtPaths(Path(spec.folder))
     paths.socket.unlink(missing_ok=True)
     daemons = [
         await asyncio.create_subprocess_exec(
@@ -268,17 +241,17 @@ async def runs(paths: LibvirtPaths) -> bool:
     return True
 
 
-async def ensure(lab: LabPaths, paths: LibvirtPaths) -> None:
+async def ensure(lab: LabPaths) -> None:
     """Start the lab's libvirt unless it runs, or raise ``DeadlineExceeded``; it takes over running machines."""
+    paths = LibvirtPaths(lab.libvirt)
     if await runs(paths):
         return
     paths.folder.mkdir(parents=True, exist_ok=True, mode=0o700)
-    paths.spec.write_text(json.dumps(asdict(LibvirtSpec(str(lab.folder), str(paths.folder)))))
     group = f"{lab.group}/libvirt"
     cgroups.make(group)
     enter = cgroups.entering(group, [])
     await programs.start_daemon(
-        "tuchanka.machines.providers.libvirt.hypervisor", paths.spec, enter=enter, log=paths.log
+        "tuchanka.machines.providers.libvirt.hypervisor", lab.folder, enter=enter, log=paths.log
     )
 
     async def answers() -> bool:
@@ -295,13 +268,13 @@ async def ensure(lab: LabPaths, paths: LibvirtPaths) -> None:
 
 
 def main() -> None:
-    """Become the daemon that the file in ``argv`` describes."""
-    spec = LibvirtSpec(**json.loads(Path(sys.argv[1]).read_text()))
-    paths = LibvirtPaths(Path(spec.folder))
+    """Become the daemon of the lab whose state folder is in ``argv``."""
+    lab = LabPaths(Path(sys.argv[1]))
+    paths = LibvirtPaths(lab.libvirt)
     furnish(paths)
-    isolate(paths, LabPaths(Path(spec.lab)).namespace_file)
+    isolate(paths, lab.namespace_file)
     os.chdir("/")
-    asyncio.run(keep_daemons(spec))
+    asyncio.run(keep_daemons(lab, paths))
 
 
 if __name__ == "__main__":

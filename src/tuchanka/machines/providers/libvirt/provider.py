@@ -14,7 +14,6 @@ from tuchanka.machines.providers.images import root_of
 from tuchanka.machines.providers.libvirt import domain, hypervisor
 from tuchanka.machines.providers.libvirt.domain import lab_mac
 from tuchanka.machines.providers.libvirt.fence_login import start_fence_login
-from tuchanka.machines.providers.libvirt.hypervisor import LibvirtPaths
 from tuchanka.machines.providers.libvirt.machine import NO_STALL, LibvirtMachine
 from tuchanka.machines.providers.paths import DATA, LabPaths
 from tuchanka.machines.providers.provider import LabProvider, remove, traces
@@ -123,7 +122,7 @@ class LibvirtProvider(LabProvider):
     async def start_hypervisor(self) -> None:
         """Make the bridge for commands, and start the lab's libvirt, with the logins for ``fence_virsh``."""
         await bridge.make_bridge(self.paths.namespace, domain.MANAGEMENT_BRIDGE)
-        await hypervisor.ensure(self.paths, LibvirtPaths(self.paths.libvirt))
+        await hypervisor.ensure(self.paths)
         devices = (device for cluster in self.topology.clusters for device in cluster.fencing.devices)
         if nodes := [device.node for device in devices if device.bmc and device.agent == HYPERVISOR_AGENT]:
             await start_fence_login(self.paths, str(self.topology.network.host), nodes, self._enter("sshd"))
@@ -134,7 +133,7 @@ class LibvirtProvider(LabProvider):
         What a killed command has left running in them ends with its connection: see ``ssh.KEEPER``.
         """
         if any([await self.machine(one.name).power_state() == "on" for one in self.topology.machines]):
-            await hypervisor.ensure(self.paths, LibvirtPaths(self.paths.libvirt))
+            await hypervisor.ensure(self.paths)
 
     def machine(self, name: str) -> LibvirtMachine:
         """Return the machine called ``name``."""
