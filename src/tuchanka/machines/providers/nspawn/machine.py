@@ -97,20 +97,15 @@ async def start_supervisor(
     spec = SupervisorSpec(
         name=name,
         disks=disks.chains(machine_disks, layers.layers(paths.disk)),
-        mounts=str(paths.mounts),
+        disk=str(paths.disk),
+        run=str(paths.run),
         namespace=str(lab.namespace_file),
         bridge=CLIENT_BRIDGE if networks[0] == "client" else BRIDGE,
         has_second_link=len(networks) > 1,
-        watchdog=str(paths.watchdog),
         watchdog_s=watchdog_s,
         watchdog_factor=limits.watchdog_factor,
         boot_delay_s=limits.boot_delay_s or 0,
-        control=str(paths.control),
-        console=str(paths.console),
-        log=str(paths.log),
         enter=cgroups.entering(machine, []),
-        unlinked=str(paths.unlinked),
-        watchdog_fails=str(paths.watchdog_fails),
         freezable=[str(group) for group in freezable if group],
     )
     spec_file = paths.run / "spec.json"

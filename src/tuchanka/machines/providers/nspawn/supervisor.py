@@ -29,7 +29,7 @@ from tuchanka.machines.providers import linux, powerlog
 from tuchanka.machines.providers.bridge import CLIENT_BRIDGE, PORT, SECOND_PORT, interface, port_name
 from tuchanka.machines.providers.nspawn import disks
 from tuchanka.machines.providers.nspawn.watchdog import SBD_SETTINGS, Watchdog, WatchdogDevice, WatchdogFifo
-from tuchanka.machines.providers.paths import DATA
+from tuchanka.machines.providers.paths import DATA, MachinePaths
 
 LIMIT_BYTES = 2 << 20
 """How much a file takes; there are two, the current one and the one before it."""
@@ -126,37 +126,36 @@ ORDERLY_SHUTDOWN = signal.SIGRTMIN + 3  # systemd(1), signals: start halt.target
 class SupervisorSpec:
     """What a supervisor needs to know, in JSON's types.
 
-    ``enter`` is put before nspawn: the way into its groups. ``unlinked`` is the file that holds the link down,
-    ``watchdog_fails`` the one that keeps the watchdog from firing,
-    ``freezable`` the groups that are the whole machine. ``watchdog`` is the FIFO that is the machine's watchdog,
-    ``watchdog_s`` its timeout unless sbd's file has one: none for a machine that sets the timeout by ioctl. It
-    fires after ``watchdog_factor`` times its timeout. Each boot begins after ``boot_delay_s``.
+    ``disk`` and ``run`` are the folders of ``MachinePaths``. ``enter`` is put before nspawn: the way into its groups.
+    ``freezable`` are the groups that are the whole machine. ``watchdog_s`` is the timeout of its watchdog, unless
+    sbd's file has one: none for a machine that sets the timeout by ioctl. It fires after ``watchdog_factor`` times
+    its timeout. Each boot begins after ``boot_delay_s``.
     """
 
     name: str
     disks: dict[str, list[str]]
-    mounts: str
+    disk: str
+    run: str
     namespace: str
     bridge: str
-    watchdog: str
     watchdog_s: float | None
-    control: str
-    console: str
-    log: str
     enter: list[str]
-    unlinked: str
-    watchdog_fails: str
     freezable: list[str]
     watchdog_factor: float = 1.0
     boot_delay_s: float = 0.0
     has_second_link: bool = False
+
+    @property
+    def paths(self) -> MachinePaths:
+        """The machine's files on this host."""
+        return MachinePaths(Path(self.disk), Path(self.run))
 
 
 class Supervisor:
     """The state of one running machine."""
 
     def __init__(self, spec: SupervisorSpec) -> None:
-        self.spec = spec
+        self.spec, self.paths = spec, spec.paths
         self.interface, self.second_port = interface(spec.name), port_name(SECOND_PORT, spec.name)
         self.has_second_link = spec.has_second_link
         self.nspawn: asyncio.subprocess.Process | None = None
@@ -169,23 +168,18 @@ class Supervisor:
         self.hung: Path | None = None  # where the disk is mounted that hangs
         self.watchdog = self.make_watchdog()
         self.watchdog.factor = spec.watchdog_factor
-        self.watchdog.works = not Path(spec.watchdog_fails).exists()
+        self.watchdog.works = not self.paths.watchdog_fails.exists()
 
     def make_watchdog(self) -> Watchdog:
         """Return the emulated watchdog: a FIFO for a fixed timeout, else a device; a dummy if that can't be made."""
         if self.spec.watchdog_s is not None:
-            settings = Path(self.spec.mounts, "root", SBD_SETTINGS)
-            return WatchdogFifo(Path(self.spec.watchdog), self.watchdog_expired, self.spec.watchdog_s, settings)
+            settings = self.paths.mounts / "root" / SBD_SETTINGS
+            return WatchdogFifo(self.paths.watchdog, self.watchdog_expired, self.spec.watchdog_s, settings)
         try:
-            return WatchdogDevice(Path(self.spec.mounts) / "watchdog", self.watchdog_expired)
+            return WatchdogDevice(self.paths.mounts / "watchdog", self.watchdog_expired)
         except OSError as error:
             self.record("no watchdog", error=str(error))
             return Watchdog(self.watchdog_expired)
-
-    @property
-    def link_up(self) -> bool:
-        """Whether the machine's network is connected; a file records that, so it outlasts a power-off."""
-        return not Path(self.spec.unlinked).exists()
 
     @property
     def ports(self) -> list[str]:
@@ -194,7 +188,7 @@ class Supervisor:
 
     def is_plugged(self, port: str) -> bool:
         """Say whether the link at this port is to be up: no fault has cut it, or all of the machine's links."""
-        return self.link_up and not Path(f"{self.spec.unlinked}.{port}").exists()
+        return not (self.paths.unlinked.exists() or self.paths.locate_unplugged(port).exists())
 
     async def add_second_link(self) -> None:
         """Connect the running machine to the client network. Its MAC address is the same after each boot."""
@@ -209,11 +203,11 @@ class Supervisor:
 
     def record(self, what: str, **details: object) -> None:
         """Append a line to the supervisor's log."""
-        powerlog.record(Path(self.spec.log), what, **details)
+        powerlog.record(self.paths.log, what, **details)
 
     async def run(self) -> None:
         """Boot the machine again and again until it is to stay off."""
-        server = await asyncio.start_unix_server(self.serve, self.spec.control)
+        server = await asyncio.start_unix_server(self.serve, self.paths.control)
         try:
             while self.keep_on:
                 await self.prepare_boot()
@@ -221,7 +215,7 @@ class Supervisor:
                     self.record("ended", status=await self.boot())
         finally:
             self.watchdog.close()
-            Path(self.spec.control).unlink(missing_ok=True)
+            self.paths.control.unlink(missing_ok=True)
             # asyncio logs a traceback if the server closes between accepting a connection and setting it up.
             asyncio.get_running_loop().remove_reader(server.sockets[0].fileno())
             await asyncio.sleep(0)
@@ -236,7 +230,7 @@ class Supervisor:
         self.freezer.thaw()
         self.release_disk()
         if self.boots:
-            await disks.remount(self.spec.disks, Path(self.spec.mounts))
+            await disks.remount(self.spec.disks, self.paths.mounts)
         is_over = truth(lambda: not self.keep_on or time.monotonic() >= boot_at)
         await wait_until(is_over, deadline_s=self.spec.boot_delay_s + 60, interval_s=0.1, what="the boot delay")
 
@@ -295,7 +289,7 @@ class Supervisor:
 
     async def listen(self, nspawn: asyncio.subprocess.Process) -> None:
         """Copy the console to its log."""
-        log = ConsoleLog(Path(self.spec.console))
+        log = ConsoleLog(self.paths.console)
         try:
             while nspawn.stdout and (data := await nspawn.stdout.read(1 << 16)):
                 log.write(data)
@@ -328,7 +322,7 @@ class Supervisor:
         self.freezer.thaw()
         if self.leader:  # between two boots, the cache may still hold the writes of an orderly shutdown
             try:
-                disks.discard_unsynced(self.spec.disks, Path(self.spec.mounts))
+                disks.discard_unsynced(self.spec.disks, self.paths.mounts)
             except (HostError, OSError) as error:
                 self.record("unsynced writes are kept", error=str(error))
         return moment
@@ -372,12 +366,11 @@ class Supervisor:
         }
 
     async def do_status(self, _: dict[str, Any]) -> dict[str, Any]:
-        """Answer with the PID of the machine's init, its boot count, and its watchdog, link and freezer states."""
+        """Answer with the PID of the machine's init, its boot count, and its watchdog and freezer states."""
         return {
             "leader": self.leader,
             "boots": self.boots,
             "armed": self.watchdog.armed if self.watchdog.path else None,
-            "link": self.link_up,
             "frozen": self.freezer.frozen(),
         }
 
@@ -410,7 +403,10 @@ class Supervisor:
 
     async def do_link(self, _: dict[str, Any]) -> dict[str, Any]:
         """Set the links up or down as their marker files say, as each boot does; answer with the time."""
-        await self.set_link()
+        states = {port: "up" if self.is_plugged(port) else "down" for port in self.ports}
+        await asyncio.gather(*(self.ip("link", "set", *state) for state in states.items()))
+        if self.freezer.frozen():  # a link that comes up forwards
+            await self.forward(on=False)
         return {"t": time.monotonic()}
 
     async def do_rewire(self, request: dict[str, Any]) -> dict[str, Any]:
@@ -420,13 +416,6 @@ class Supervisor:
             await self.ip("link", "del", self.second_port)
             await self.add_second_link()
         return {}
-
-    async def set_link(self) -> None:
-        """Set the host's end of each veth up, or down if a fault has unplugged it."""
-        states = {port: "up" if self.is_plugged(port) else "down" for port in self.ports}
-        await asyncio.gather(*(self.ip("link", "set", *state) for state in states.items()))
-        if self.freezer.frozen():  # a link that comes up forwards
-            await self.forward(on=False)
 
     async def forward(self, *, on: bool) -> None:
         """Let the bridge forward what comes from the machine and goes to it, or drop it.
@@ -470,7 +459,7 @@ class Supervisor:
         if self.leader is None:
             return {"error": "has not booted yet, so its disk can't hang"}
         if self.hung is None:
-            disk = disks.written(Path(self.spec.mounts), "data", self.spec.disks["data"])
+            disk = disks.written(self.paths.mounts, "data", self.spec.disks["data"])
             # What was written so far goes to the disk first; meanwhile the watchdog has to be served.
             await asyncio.to_thread(linux.freeze_filesystem, disk)
             self.hung = disk
@@ -497,8 +486,8 @@ def nspawn_command(spec: SupervisorSpec, watchdog: Path | None) -> list[str]:
         "systemd-nspawn",
         "--quiet",
         "--boot",
-        f"--directory={spec.mounts}/root",
-        f"--bind={spec.mounts}/data:{DATA}",
+        f"--directory={spec.paths.mounts}/root",
+        f"--bind={spec.paths.mounts}/data:{DATA}",
         f"--machine={interface(spec.name).removeprefix(PORT)}",  # nspawn calls the port after it
         f"--hostname={spec.name}",
         f"--network-bridge={spec.bridge}",
@@ -526,7 +515,7 @@ def main() -> None:
     # nspawn keeps locks and sockets here under the machine's name; two labs may use one name.
     NSPAWN_STATE.mkdir(parents=True, exist_ok=True)
     linux.mount_tmpfs(NSPAWN_STATE)
-    disks.mount(spec.disks, Path(spec.mounts))
+    disks.mount(spec.disks, spec.paths.mounts)
     linux.enter_network_namespace(Path(spec.namespace))
     asyncio.run(supervise(spec))
 
