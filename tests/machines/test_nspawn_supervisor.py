@@ -7,23 +7,29 @@ import signal
 import socket
 from collections.abc import Awaitable, Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from tests.patience import HANGS_S
 from tuchanka.base.waiting import truth, wait_until
+from tuchanka.machines.providers.machine import LabMachine
 from tuchanka.machines.providers.nspawn import machine, supervisor
 from tuchanka.machines.providers.nspawn.supervisor import (
     ConsoleLog,
     Supervisor,
     SupervisorSpec,
     nspawn_command,
-    read_console,
 )
 from tuchanka.machines.providers.paths import MachinePaths
 
 LONG = "exec sleep 60"
+
+
+def read_console(path: Path) -> bytes:
+    """Return the console's output as a machine with this log reads it."""
+    return LabMachine.console_log(SimpleNamespace(paths=SimpleNamespace(console=path))).encode()
 
 
 class Bench:

@@ -276,11 +276,6 @@ class GuestMachine(LabMachine, SshNode, OwnKernel):
             f"    IdentityFile {keys}/id_ed25519\n    IdentitiesOnly yes\n    UserKnownHostsFile {keys}/known_hosts\n"
         )
 
-    async def must_be_on(self) -> None:
-        """Raise ``MachineError`` if the machine is off."""
-        if await self.power_state() == "off":
-            raise self.off()
-
     async def wait_ready(self) -> None:
         """Wait until its systemd has reached multi-user.target, which comes after the network."""
         await self.must_be_on()

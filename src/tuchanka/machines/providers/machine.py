@@ -138,6 +138,8 @@ def as_tar(files: Mapping[str, File]) -> bytes:
 START_S = 60.0
 SHUTDOWN_S = 120.0
 """Longer than the 90 s after which systemd kills a service that doesn't stop (systemd-system.conf(5))."""
+CONSOLE_SUFFIXES = (".0", ".1", "")
+"""Of a console's logs: the older one as virtlogd or a supervisor names it, and the current one."""
 # Colours and the like, the terminal's settings, and the carriage returns in front of line feeds.
 CONTROL = re.compile(r"\x1b\[[0-9;?!]*[A-Za-z]|\x1b\][^\a]*\a|\r")
 
@@ -145,6 +147,12 @@ CONTROL = re.compile(r"\x1b\[[0-9;?!]*[A-Za-z]|\x1b\][^\a]*\a|\r")
 def plain(console: bytes) -> str:
     """Return a console's output as text, without terminal control sequences."""
     return CONTROL.sub("", console.decode(errors="replace"))
+
+
+def make_off_error(machine: str) -> MachineError:
+    """Return the error for an operation that needs the machine to be powered on."""
+    hint = f"power the machine on with 'tuchanka power-on {machine}'"
+    return MachineError("is off", where=machine, hint=hint, code="machine-off")
 
 
 class LabMachine(ABC):
@@ -161,15 +169,6 @@ class LabMachine(ABC):
     @abstractmethod
     async def power_state(self) -> PowerState:
         """Return whether the machine is ``on`` or ``off``."""
-
-    def off(self) -> MachineError:
-        """Return the error for an operation that needs the machine to be powered on."""
-        return MachineError(
-            "is off",
-            where=self.name,
-            hint=f"power the machine on with 'tuchanka power-on {self.name}'",
-            code="machine-off",
-        )
 
     @asynccontextmanager
     async def starting(self) -> AsyncIterator[None]:
@@ -198,6 +197,11 @@ class LabMachine(ABC):
         hint = f"see {self.paths.console}; 'tuchanka power-off {self.name}' cuts its power"
         await wait_until(off, deadline_s=seconds, interval_s=0.01, what=f"the end of {self.name}", hint=hint)
 
+    async def must_be_on(self) -> None:
+        """Raise ``MachineError`` if the machine is off."""
+        if await self.power_state() == "off":
+            raise make_off_error(self.name)
+
     async def must_be_off(self) -> None:
         """Raise ``DeploymentError`` if the machine is on, because its disks can't be changed then."""
         if await self.power_state() == "on":
@@ -211,6 +215,11 @@ class LabMachine(ABC):
     def stops(self) -> tuple[Stop, ...]:
         """Return when and why the machine has stopped, from its power log, oldest first."""
         return powerlog.read(self.paths.log)
+
+    def console_log(self) -> str:
+        """Return the machine's recent console output, without terminal control sequences."""
+        files = (Path(f"{self.paths.console}{suffix}") for suffix in CONSOLE_SUFFIXES)
+        return plain(b"".join(file.read_bytes() for file in files if file.exists()))
 
     def keep(self, mark: Path, *, there: bool) -> None:
         """Create the file ``mark`` if ``there``, or else delete it; it lasts until the lab's host restarts."""

@@ -21,7 +21,7 @@ from tuchanka.machines.providers.guest import GuestMachine, data_disk_files, har
 from tuchanka.machines.providers.libvirt import domain, hypervisor
 from tuchanka.machines.providers.libvirt.domain import Domain, render
 from tuchanka.machines.providers.libvirt.hypervisor import LibvirtPaths, virsh
-from tuchanka.machines.providers.machine import as_tar, plain
+from tuchanka.machines.providers.machine import as_tar
 from tuchanka.machines.providers.paths import DATA, LabPaths
 from tuchanka.machines.ssh import Destination
 from tuchanka.topology.machines import Limits
@@ -236,12 +236,7 @@ class LibvirtMachine(GuestMachine):
             described = ("--xml", str(self._prepare()))
             await virsh(self.libvirt.socket, "restore", str(memory), *described, "--paused", seconds=MEMORY_S)
 
-    # --- Console, pause, stall
-
-    def console_log(self) -> str:
-        """Return the machine's recent console output, without terminal control sequences."""
-        older = self.paths.console.with_name(f"{self.paths.console.name}.0")
-        return plain(b"".join(file.read_bytes() for file in (older, self.paths.console) if file.exists()))
+    # --- Pause
 
     async def _set_paused(self, *, paused: bool) -> None:
         await self._ask("suspend" if paused else "resume")

@@ -21,8 +21,8 @@ from tuchanka.machines.base import PowerState, WatchdogState
 from tuchanka.machines.programs import start_daemon
 from tuchanka.machines.providers import cgroups, layers
 from tuchanka.machines.providers.bridge import BRIDGE, CLIENT_BRIDGE, interface
-from tuchanka.machines.providers.machine import SHUTDOWN_S, Executor, LabMachine, not_ended, plain
-from tuchanka.machines.providers.nspawn import disks, supervisor
+from tuchanka.machines.providers.machine import SHUTDOWN_S, Executor, LabMachine, make_off_error, not_ended
+from tuchanka.machines.providers.nspawn import disks
 from tuchanka.machines.providers.nspawn.supervisor import SupervisorSpec
 from tuchanka.machines.providers.paths import LabPaths, MachinePaths
 from tuchanka.node.links.settings import NetworkName
@@ -149,48 +149,44 @@ class NspawnMachine(LabMachine, Executor):
         self.base = base
         self.limits = limits
         self.watchdog_s = watchdog_s
-        self._leader: int | None = None
 
     # --- Runner, Copier
 
     async def command(self, argv: Sequence[str]) -> list[str]:
         """Return the command of this host that runs ``argv`` in the machine; both die with their parent."""
-        await self._find()
-        return self._command(argv, None, self.exec_group("user"))
+        return self._command(await self._find_leader(), argv, None, self.exec_group("user"))
 
     def exec_group(self, name: str) -> str:
         """Return the control group for a command that comes from outside: below the machine's limits."""
         return f"{self.lab.group}/{self.name}/exec/{name}"
 
-    def _command(self, argv: Sequence[str], user: str | None, group: str) -> list[str]:
+    def _command(self, leader: int, argv: Sequence[str], user: str | None, group: str) -> list[str]:
         """Return the local command that runs ``argv`` in the container, in the cgroup ``group``, which it creates."""
-        if self._leader is None:
-            raise self.off()
         cgroups.make(group)
         become = [f"--reuid={user}", f"--regid={user}", "--init-groups"] if user else []
         return [
             *("setpriv", "--pdeathsig", "KILL", "--"),
             *cgroups.entering(group, []),
-            *("nsenter", "--target", str(self._leader), "--all", "--"),
+            *("nsenter", "--target", str(leader), "--all", "--"),
             *("setpriv", "--pdeathsig", "KILL", *become, "--", *argv),
         ]
 
-    async def _find(self) -> None:
-        """Store the PID of the container's first process; raise ``MachineError`` if it is off or has not booted."""
+    async def _find_leader(self) -> int:
+        """Return the PID of the container's first process; raise ``MachineError`` if it is off or has not booted."""
         status = await ask_supervisor(self.paths, "status")
-        self._leader = status["leader"] if status else None
-        if status and self._leader is None:
+        if status is None:
+            raise make_off_error(self.name)
+        if status["leader"] is None:
             raise MachineError("has not booted yet", where=self.name, hint="try again when the machine has booted")
-        if self._leader is None:
-            raise self.off()
+        return int(status["leader"])
 
     async def execute(
         self, argv: Sequence[str], stdin: bytes, user: str | None, timeout: float
     ) -> tuple[int, bytes, bytes]:
         """Run a command in the container, and return its status, stdout and stderr; a timeout kills its cgroup."""
-        await self._find()
+        leader = await self._find_leader()
         group = self.exec_group(f"{os.getpid()}.{next(NUMBERS)}")
-        process = await start_with_pipes(self._command(argv, user, group), ENVIRONMENT)
+        process = await start_with_pipes(self._command(leader, argv, user, group), ENVIRONMENT)
         began, ended, talk = time.monotonic(), False, asyncio.create_task(process.communicate(stdin))
         try:
             async with asyncio.timeout(timeout):
@@ -229,8 +225,7 @@ class NspawnMachine(LabMachine, Executor):
 
     async def wait_ready(self) -> None:
         """Wait until systemd in the machine has reached multi-user.target, which comes after the network."""
-        if await self.power_state() == "off":
-            raise self.off()
+        await self.must_be_on()
 
         async def booted() -> bool:
             # Without a link systemd waits for one, for two minutes.
@@ -268,25 +263,20 @@ class NspawnMachine(LabMachine, Executor):
             raise MachineError(answer["error"], where=self.name, hint=hint)
         await self.wait_off(SHUTDOWN_S)
 
-    async def wait_off(self, seconds: float) -> None:
-        """Wait until it is off, and forget its first process."""
-        await super().wait_off(seconds)
-        self._leader = None
-
-    # --- Link, snapshots, console, watchdog, pause, stall, disk
+    # --- Link, snapshots, watchdog, pause, stall, disk
 
     async def link(self, *, up: bool) -> float:
         """Set all of the machine's network links up or down, also for later boots; return the monotonic time."""
         self.keep(self.paths.unlinked, there=not up)
         for port in self.ports.values():
             self.keep(self.paths.locate_unplugged(port), there=False)
-        return await self._set_links()
+        return await self._order("link")
 
     async def unplug(self, network: NetworkName) -> float:
         """Take the machine's link to one network down until ``link`` is called; return the monotonic time."""
         if network in self.ports:
             self.keep(self.paths.locate_unplugged(self.ports[network]), there=True)
-        return await self._set_links()
+        return await self._order("link")
 
     async def rewire(self) -> None:
         """Have the supervisor add or remove the second veth; a machine that is off gets it at its start."""
@@ -295,8 +285,9 @@ class NspawnMachine(LabMachine, Executor):
             what = f"can't change its interfaces: {answer['error']}"
             raise MachineError(what, where=self.name, hint="run 'tuchanka shut-down' and 'tuchanka up' first")
 
-    async def _set_links(self) -> float:
-        answer = await ask_supervisor(self.paths, "link")
+    async def _order(self, verb: str, **arguments: object) -> float:
+        """Send the supervisor an order that is void for a machine that is off; return its monotonic time."""
+        answer = await ask_supervisor(self.paths, verb, **arguments)
         return float(answer["t"]) if answer else time.monotonic()
 
     async def snapshot(self, name: str) -> None:
@@ -315,10 +306,6 @@ class NspawnMachine(LabMachine, Executor):
         await super().must_be_off()
         await disks.released(self.paths.disk)
 
-    def console_log(self) -> str:
-        """Return the machine's recent console output, without terminal control sequences."""
-        return plain(supervisor.read_console(self.paths.console))
-
     async def watchdog(self) -> WatchdogState:
         """Return the state of the simulated watchdog; ``absent`` if the machine is off or has none."""
         status = await ask_supervisor(self.paths, "status")
@@ -328,16 +315,13 @@ class NspawnMachine(LabMachine, Executor):
 
     async def disable_watchdog(self) -> float:
         """Keep the simulated watchdog from firing, also after later boots; return the monotonic time."""
-        return await self._set_watchdog(works=False)
+        self.keep(self.paths.watchdog_fails, there=True)
+        return await self._order("watchdog", works=False)
 
     async def enable_watchdog(self) -> None:
         """Let the simulated watchdog fire again, undoing ``disable_watchdog``."""
-        await self._set_watchdog(works=True)
-
-    async def _set_watchdog(self, *, works: bool) -> float:
-        self.keep(self.paths.watchdog_fails, there=not works)
-        answer = await ask_supervisor(self.paths, "watchdog", works=works)
-        return float(answer["t"]) if answer else time.monotonic()
+        self.keep(self.paths.watchdog_fails, there=False)
+        await self._order("watchdog", works=True)
 
     async def pause(self) -> float:
         """Freeze the machine's cgroups together with its watchdog; return the monotonic time."""
@@ -345,8 +329,7 @@ class NspawnMachine(LabMachine, Executor):
 
     async def resume(self) -> float:
         """Thaw a paused or stalled machine, and return the monotonic time; any other machine is unaffected."""
-        answer = await ask_supervisor(self.paths, "thaw")
-        return float(answer["t"]) if answer else time.monotonic()
+        return await self._order("thaw")
 
     async def paused(self) -> bool:
         """Return whether the machine's cgroups are frozen, by ``pause`` or ``stall``."""

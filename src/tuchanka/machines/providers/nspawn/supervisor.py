@@ -35,16 +35,6 @@ LIMIT_BYTES = 2 << 20
 """How much a file takes; there are two, the current one and the one before it."""
 
 
-def older_console(path: Path) -> Path:
-    """Return the path of the rotated console log, which precedes the current log at ``path``."""
-    return path.with_name(f"{path.name}.1")
-
-
-def read_console(path: Path) -> bytes:
-    """Return a machine's console output: the rotated log, and then the current log."""
-    return b"".join(file.read_bytes() for file in (older_console(path), path) if file.exists())
-
-
 class ConsoleLog:
     """Writes the log; goes on where an earlier one ended."""
 
@@ -57,7 +47,7 @@ class ConsoleLog:
         """Append to the log, after rotating it if it has reached its size limit."""
         if self.file.tell() >= self.limit:
             self.file.close()
-            self.path.replace(older_console(self.path))
+            self.path.replace(f"{self.path}.1")
             self.file = self.path.open("ab", buffering=0)
         self.file.write(data)
 

@@ -11,7 +11,7 @@ from tuchanka.base.files import File, write_atomically
 from tuchanka.machines.base import PowerState
 from tuchanka.machines.providers import powerlog
 from tuchanka.machines.providers.guest import GuestMachine, data_disk_files
-from tuchanka.machines.providers.machine import as_tar, plain
+from tuchanka.machines.providers.machine import as_tar
 from tuchanka.machines.providers.paths import DATA, LabPaths
 from tuchanka.machines.providers.virtualbox.manage import info, manage, taken
 from tuchanka.machines.ssh import Destination
@@ -291,11 +291,7 @@ class VirtualBoxMachine(GuestMachine):
         for later in reversed(names[names.index(name) + 1 :]):
             await manage("snapshot", self.vm, "delete", later)
 
-    # --- Console, pause, stall
-
-    def console_log(self) -> str:
-        """Return the output of the VM's serial console, without terminal control sequences."""
-        return plain(self.paths.console.read_bytes()) if self.paths.console.exists() else ""
+    # --- Pause
 
     async def _set_paused(self, *, paused: bool) -> None:
         await manage("controlvm", self.vm, "pause" if paused else "resume")
