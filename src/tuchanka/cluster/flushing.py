@@ -1,6 +1,6 @@
 """Makes what a command has changed on machines survive a power cut.
 
-``Copier.put`` is durable. Changes by other programs (``rm``, ``systemctl enable``, ``cibadmin``) are flushed
+``Node.put`` is durable. Changes by other programs (``rm``, ``systemctl enable``, ``cibadmin``) are flushed
 once, when the command ends. A script needs its own ``sync`` only where a later step depends on the order.
 """
 

@@ -82,17 +82,6 @@ the state, and obeys no command. ``lies``: it obeys none, and says ``off`` after
 
 
 @runtime_checkable
-class Copier(Protocol):
-    """Copies files in and out."""
-
-    async def put(self, files: Mapping[str, File]) -> None:
-        """Write the files (path → content) durably, making folders that are missing."""
-
-    async def get(self, path: str) -> bytes:
-        """Read a file."""
-
-
-@runtime_checkable
 class Ready(Protocol):
     """Says when the machine takes commands."""
 
@@ -165,31 +154,6 @@ class TwoLinks(Protocol):
 
     async def rewire(self) -> None:
         """Give a running machine the second interface that the topology wants, or take that interface away."""
-
-
-@runtime_checkable
-class Seeding(Protocol):
-    """Takes files before its first boot, so that it need not be booted for them."""
-
-    async def seed(self, files: Mapping[str, File]) -> None:
-        """Have the files (path → content), all of them root's, on the machine from its first boot on.
-
-        The machine's disk must be empty.
-        """
-
-
-@runtime_checkable
-class Snapshots(Protocol):
-    """Keeps states of the machine's disk; the machine must be off for each verb but ``snapshots``."""
-
-    def snapshots(self) -> tuple[str, ...]:
-        """Return the names of the snapshots, oldest first."""
-
-    async def snapshot(self, name: str) -> None:
-        """Keep the disk as it is now."""
-
-    async def rollback(self, name: str | None) -> None:
-        """Go back to a snapshot (``None``: to the empty disk), forgetting the later ones."""
 
 
 @runtime_checkable
@@ -375,17 +339,36 @@ Missing: TypeAlias = Mapping[type, str]
 """Capability → why it can't be had."""
 
 
-class Node(Runner, Copier, Ready, Protocol):
+class Node(Runner, Ready, Protocol):
     """What every machine can do, also a server that isn't ours to switch off."""
 
+    async def put(self, files: Mapping[str, File]) -> None:
+        """Write the files (path → content) durably, making folders that are missing."""
 
-class Machine(
-    Node, Seeding, Power, Link, Snapshots, Console, Watchdog, Pause, Stall, DiskHang, Bmc, WatchdogFailure, Protocol
-):
+    async def get(self, path: str) -> bytes:
+        """Read a file."""
+
+
+class Machine(Node, Power, Link, Console, Watchdog, Pause, Stall, DiskHang, Bmc, WatchdogFailure, Protocol):
     """A machine as every lab provider makes them.
 
     One with a kernel of its own has ``Panic``, ``OwnClock`` and ``DiskFaults``, too: ask it by ``isinstance``.
     """
+
+    async def seed(self, files: Mapping[str, File]) -> None:
+        """Have the files (path → content), all of them root's, on the machine from its first boot on.
+
+        The machine's disk must be empty.
+        """
+
+    def snapshots(self) -> tuple[str, ...]:
+        """Return the names of the snapshots, oldest first."""
+
+    async def snapshot(self, name: str) -> None:
+        """Keep the disk as it is now; the machine must be off."""
+
+    async def rollback(self, name: str | None) -> None:
+        """Go back to a snapshot (``None``: to the empty disk), forgetting the later ones; it must be off."""
 
 
 async def make_ready(machine: Node) -> None:
@@ -430,7 +413,7 @@ class Provider(Protocol):
 
 @runtime_checkable
 class LiveSnapshots(Protocol):
-    """Can be on while ``Snapshots.snapshot`` keeps its disk, as it is after a power cut at that moment."""
+    """Can be on while ``Machine.snapshot`` keeps its disk, as it is after a power cut at that moment."""
 
     async def settle(self) -> None:
         """Have everything on the disk that was written so far."""

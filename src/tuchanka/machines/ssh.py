@@ -447,7 +447,7 @@ UNFRAME = Path(__file__).with_name("unframe.py")
 
 
 class SshNode(Executor):
-    """A ``Runner``, ``Copier`` and ``Ready``.
+    """A ``Node`` that is reached by SSH.
 
     All objects of a process for the same destination share a connection, which the first command makes. A command is
     killed at its deadline, or when its caller ends, with its children; after a connection that was lost at the latest

@@ -51,7 +51,7 @@ def track_machines() -> Iterator[Mapping[str, Runner]]:
 
 
 class Executor(ABC):
-    """A ``Runner`` and ``Copier`` on top of ``execute``."""
+    """The commands and file transfers of a ``Node``, on top of ``execute``."""
 
     name: str
 

@@ -150,7 +150,7 @@ class NspawnMachine(LabMachine, Executor):
         self.limits = limits
         self.watchdog_s = watchdog_s
 
-    # --- Runner, Copier
+    # --- Commands and files
 
     async def command(self, argv: Sequence[str]) -> list[str]:
         """Return the command of this host that runs ``argv`` in the machine; both die with their parent."""
