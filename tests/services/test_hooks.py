@@ -53,6 +53,7 @@ class Store(Service):
     """It adds one thing by every hook."""
 
     name = "store"
+    on_machines = True
     faults = ("reset",)
 
     def packages(self) -> tuple[str, ...]:

@@ -70,7 +70,7 @@ class Service:
     """
 
     name: ClassVar[str]
-    on_machines: ClassVar[bool] = True
+    on_machines: ClassVar[bool] = False
     removable: ClassVar[bool] = False
     faults: ClassVar[tuple[str, ...]] = ()
     consumes: ClassVar[tuple[str, ...]] = ()
@@ -154,6 +154,8 @@ class Service:
 
 class HostedService(Service):
     """A service that has parts only on the machines of ``[services]`` that run it."""
+
+    on_machines = True
 
     def is_on(self, topology: Topology, machine: str) -> bool:
         """Say whether the machine runs the service."""

@@ -32,7 +32,6 @@ class Extensions(Service):
     """Created in ``postgres`` and in the template of new databases."""
 
     name = "extensions"
-    on_machines = False
 
     def used(self, topology: Topology) -> bool:
         """Say whether any instance asks for an extension."""
@@ -61,7 +60,6 @@ class Jobs(Service):
     """What pg_cron runs, once all databases of other services are there."""
 
     name = "jobs"
-    on_machines = False
 
     def used(self, topology: Topology) -> bool:
         """Say whether an instance has pg_cron."""

@@ -37,7 +37,6 @@ class Heartbeat(Service):
     """A role, a database and a table; the recorder itself runs beside the lab."""
 
     name = "heartbeat"
-    on_machines = False
 
     def used(self, topology: Topology) -> bool:
         """Say that every topology uses this service, so that every fault can be measured."""

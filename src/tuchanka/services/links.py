@@ -110,7 +110,6 @@ class RoutesService(Service):
     """Lets a proxy, a replica or the witness call the nodes' replication addresses from the client network."""
 
     name = "routes"
-    on_machines = False
     removable = True
 
     def used(self, topology: Topology) -> bool:

@@ -130,7 +130,6 @@ class MonitorService(Service):
     """Starts the monitor at boot, whether or not the cluster runs."""
 
     name = "monitor"
-    on_machines = False
     removable = True
 
     def used(self, topology: Topology) -> bool:

@@ -118,7 +118,6 @@ class ObserverService(Service):
     """``cluster.deployment.machine_checks`` renders the program ``CHECK``, since that needs the other services."""
 
     name = "observer"
-    on_machines = False
     removable = True
 
     def used(self, topology: Topology) -> bool:

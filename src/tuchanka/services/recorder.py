@@ -46,7 +46,6 @@ class RecorderService(Service):
     """Starts the recorder at boot, whether or not the cluster runs."""
 
     name = "recorder"
-    on_machines = False
 
     def used(self, topology: Topology) -> bool:
         """Say whether the topology has a cluster, since every node records events."""

@@ -117,15 +117,8 @@ def secret_files(topology: Topology, machine: str, passwords: Mapping[str, str])
 
 def certified(topology: Topology) -> tuple[str, ...]:
     """Return the machines that need a certificate of the lab's authority."""
-    services = used(topology)
-    return tuple(
-        machine.name
-        for machine in topology.machines
-        if any(
-            service.is_on(topology, machine.name) and service.certified(topology, machine.name)
-            for service in services
-        )
-    )
+    names = (machine.name for machine in topology.machines)
+    return tuple(name for name in names if any(service.certified(topology, name) for service in used(topology, name)))
 
 
 def recertify(topology: Topology, machine: str) -> str:

@@ -119,7 +119,6 @@ class ReplicaService(Service):
     """``postgres.replica_files`` renders the files of the replicas themselves."""
 
     name = "replicas"
-    on_machines = False
     removable = True
 
     def used(self, topology: Topology) -> bool:

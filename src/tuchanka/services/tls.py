@@ -21,7 +21,6 @@ class TlsService(Service):
     """Gives each node, and the witness of a Patroni cluster, its certificates."""
 
     name = "tls"
-    on_machines = False
 
     def used(self, topology: Topology) -> bool:
         """Adopted clusters keep their own certificates."""

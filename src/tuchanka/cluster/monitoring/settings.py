@@ -6,9 +6,9 @@ from dataclasses import asdict, dataclass, field, replace
 from ipaddress import IPv4Address
 from typing import Any
 
+from tuchanka.services.base import expand_networks
 from tuchanka.services.monitor import has_exchange
 from tuchanka.services.observer import list_observed
-from tuchanka.topology.endpoint import list_trusted_subnets
 from tuchanka.topology.failover import Fencing, FencingDevice, Patroni, Synchronous
 from tuchanka.topology.instance import Instance, Vip
 from tuchanka.topology.monitoring import Metrics
@@ -50,8 +50,7 @@ def make_settings(topology: Topology, node: str) -> MonitorSettings:
     cluster = replace(cluster, instances=instances, fencing=replace(cluster.fencing, devices=devices), reset_factor=1)
     cluster = replace(cluster, replicas=tuple(replace(replica, settings={}) for replica in cluster.replicas))
     if metrics:
-        named = (list_trusted_subnets(topology) if name == "subnet" else (name,) for name in metrics.client_networks)
-        metrics = replace(metrics, client_networks=tuple(str(network) for networks in named for network in networks))
+        metrics = replace(metrics, client_networks=expand_networks(topology, metrics.client_networks))
     asked = (name for name in list_observed(topology, cluster) if has_exchange(topology))
     observers = {name: str(topology.machine(name).address) for name in asked}
     return MonitorSettings(topology.name, node, cluster, topology.witness, bool(topology.notify), metrics, observers)

@@ -58,7 +58,6 @@ class AccountsService(Service):
 
     name = "accounts"
     consumes = (KEYTABS,)
-    on_machines = False
 
     def used(self, topology: Topology) -> bool:
         """Say whether there is a KDC or a directory."""

@@ -69,6 +69,7 @@ class RepositoryService(Service):
     """The server on the repository host."""
 
     name = REPOSITORY
+    on_machines = True
     removable = True
     faults = ("store-off", "store-hung", "store-full", "store-then-primary")
 
@@ -76,14 +77,16 @@ class RepositoryService(Service):
         """Say whether the archive has a repository host, which may be the witness."""
         return bool(topology.archive and topology.archive.host)
 
+    def is_on(self, topology: Topology, machine: str) -> bool:
+        """Say whether the machine is the repository host."""
+        return is_repository_host(topology, machine)
+
     def machine_packages(self) -> tuple[str, ...]:
         """Return pgBackRest, and the package with sysctl."""
         return ("pgbackrest", "sysctl")
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
         """Return path → file of the repository host: the server's configuration and unit."""
-        if not is_repository_host(topology, machine):
-            return {}
         return {
             **{path: File(text) for path, text in repository_confs(topology).items()},
             f"{UNITS}/{UNIT}": File(_fill(topology, "repository.service.j2")),
@@ -92,20 +95,16 @@ class RepositoryService(Service):
 
     def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
         """Yield the server's port, which the nodes of all clusters use."""
-        if is_repository_host(topology, machine):
-            nodes = tuple(node.name for cluster in topology.clusters for node in cluster.nodes)
-            nodes += tuple(replica.name for replica in topology.replicas)
-            yield Port(archive_of(topology).port, "the repository", nodes, key="archive.host")
+        nodes = tuple(node.name for cluster in topology.clusters for node in cluster.nodes)
+        nodes += tuple(replica.name for replica in topology.replicas)
+        yield Port(archive_of(topology).port, "the repository", nodes, key="archive.host")
 
     def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
         """Yield the archive's directory."""
-        if is_repository_host(topology, machine):
-            yield OwnedPath(archive_of(topology).path, "the archive", key="archive.directory")
+        yield OwnedPath(archive_of(topology).path, "the archive", key="archive.directory")
 
     def prepare(self, topology: Topology, machine: str) -> str:
         """Return a script that makes the archive's directory and its marker, unless a file system is not mounted."""
-        if not is_repository_host(topology, machine):
-            return ""
         archive = archive_of(topology)
         lines = [
             "set -e",
@@ -118,11 +117,11 @@ class RepositoryService(Service):
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
         """Return the server's unit."""
-        return (UNIT,) if is_repository_host(topology, machine) else ()
+        return (UNIT,)
 
     def certified(self, topology: Topology, machine: str) -> bool:
-        """Say whether the machine needs a certificate: the nodes verify the repository host by one."""
-        return is_repository_host(topology, machine)
+        """Say that the machine needs a certificate: the nodes verify the repository host by one."""
+        return True
 
     def recertify(self, topology: Topology, machine: str) -> str:
         """Return the command that restarts the server; a backup that is under way fails, and is repeated."""
@@ -130,7 +129,7 @@ class RepositoryService(Service):
 
     def check(self, topology: Topology, machine: str) -> str:
         """Return a script that reports a missing mount, a stopped server and a full disk."""
-        return _fill(topology, "repository-check.sh.j2") if is_repository_host(topology, machine) else ""
+        return _fill(topology, "repository-check.sh.j2")
 
 
 def _fill(topology: Topology, template: str) -> str:

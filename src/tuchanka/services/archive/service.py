@@ -276,7 +276,6 @@ class ArchiveService(Service):
     """WAL and backups in an S3 store, in a shared directory or on a repository host, by pgBackRest."""
 
     name = "archive"
-    on_machines = False
     removable = True
     # What happens to the store happens with or without an archive; these are about what the archive has.
     faults = ("store-corrupted", "store-then-primary", "standby-away", "accident", "total-loss")
@@ -284,6 +283,10 @@ class ArchiveService(Service):
     def used(self, topology: Topology) -> bool:
         """Say whether the topology has an archive."""
         return topology.archive is not None
+
+    def is_on(self, topology: Topology, machine: str) -> bool:
+        """Say whether the machine is a node."""
+        return topology.is_node(machine)
 
     def packages(self) -> tuple[str, ...]:
         """Return the package that the nodes need for the archive."""
@@ -307,7 +310,7 @@ class ArchiveService(Service):
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
         """Return path → file of a node: pgBackRest's settings, the WAL programs, and backup and check timers."""
         archive = topology.archive
-        if archive is None or not topology.is_node(machine):
+        if archive is None:
             return {}
         cluster = topology.cluster_of(machine)
         instances = archived_here(cluster, machine)
@@ -374,7 +377,7 @@ class ArchiveService(Service):
     def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
         """Yield a node's secrets and state for the archive, and the archive itself if it is in a shared directory."""
         archive = topology.archive
-        if not (archive and topology.is_node(machine) and archived_here(topology.cluster_of(machine), machine)):
+        if not (archive and archived_here(topology.cluster_of(machine), machine)):
             return
         yield OwnedPath("/run/archive-check-*.lock", "a lock of the archive")
         for repository, place in archive.repositories.items():
@@ -387,12 +390,10 @@ class ArchiveService(Service):
 
     def prepare(self, topology: Topology, machine: str) -> str:
         """Return a node's script that disables pgBackRest's server, which the package enables even if unwanted."""
-        return f"systemctl disable --quiet {SERVER}\n" if topology.is_node(machine) else ""
+        return f"systemctl disable --quiet {SERVER}\n"
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
         """Return the timers of the keepers and the checks, and the server for backups from a standby."""
-        if not topology.is_node(machine):
-            return ()
         here = archived_here(topology.cluster_of(machine), machine)
         names = [place.qualify(instance.name) for instance in here for place in archive_of(topology).repositories]
         timers = [f"{unit}.timer" for name in names for unit in (keeper_unit(name), f"archive-check-{name}")]
@@ -400,10 +401,7 @@ class ArchiveService(Service):
 
     def certified(self, topology: Topology, machine: str) -> bool:
         """Say whether the machine needs a certificate, as a node does that serves backups from a standby."""
-        archive = topology.archive
-        if archive is None or not topology.is_node(machine):
-            return False
-        return serves(archive, topology.cluster_of(machine), machine)
+        return serves(archive_of(topology), topology.cluster_of(machine), machine)
 
     def recertify(self, topology: Topology, machine: str) -> str:
         """Return the command that restarts pgBackRest's server with a new certificate; a running backup fails."""
@@ -421,9 +419,7 @@ class ArchiveService(Service):
         return {"waiting log": f"the unarchived WAL stays below {words}", **whole}
 
     def check(self, topology: Topology, machine: str) -> str:
-        """Return a script that prints the problems of each repository on a node; empty for other machines."""
-        if not topology.is_node(machine):
-            return ""
+        """Return a script that prints the problems of each repository on a node."""
         here = archived_here(topology.cluster_of(machine), machine)
         render = partial(fill, PACKAGE, "check.sh.j2", instances=here, unit=keeper_unit, run=PG_SOCKETS)
         return "".join(

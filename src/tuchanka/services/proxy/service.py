@@ -93,6 +93,7 @@ class ProxyService(Service):
     """HAProxy, and PgBouncer where an instance asks for pooling."""
 
     name = PROXY
+    on_machines = True
     faults = ("proxy-killed", "proxy-hung")
     removable = True
 

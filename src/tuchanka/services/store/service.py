@@ -66,7 +66,9 @@ class StoreService(HostedService):
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
         """Return path → file of the store's machine, without the secrets."""
         servers = {
-            f"{FOLDER}/{name}-server.conf": File(_fill("server.conf.j2", name=name, port=port, devices=DEVICES))
+            f"{FOLDER}/{name}-server.conf": File(
+                fill(PACKAGE, "server.conf.j2", name=name, port=port, devices=DEVICES)
+            )
             for name, port in SERVERS.items()
         }
         values = {
@@ -81,12 +83,14 @@ class StoreService(HostedService):
         program = resources.files(PACKAGE).joinpath("own_store.py").read_text(encoding="utf-8")
         return {
             **servers,
-            **{f"{SYSTEMD}/{unit}.service.d/store.conf": File(_fill("restart.conf.j2")) for unit in OF_OTHERS},
-            "/etc/nginx/nginx.conf": File(_fill("nginx.conf.j2", **values)),
+            **{
+                f"{SYSTEMD}/{unit}.service.d/store.conf": File(fill(PACKAGE, "restart.conf.j2")) for unit in OF_OTHERS
+            },
+            "/etc/nginx/nginx.conf": File(fill(PACKAGE, "nginx.conf.j2", **values)),
             PROGRAM: File(f"#!/usr/bin/python3\n{program}", mode=0o755),
-            f"{SYSTEMD}/store-bucket.service": File(_fill("bucket.service.j2", program=PROGRAM)),
-            f"{SYSTEMD}/store-tidy.service": File(_fill("tidy.service.j2", servers=tidied, folder=FOLDER)),
-            f"{SYSTEMD}/store-tidy.timer": File(_fill("tidy.timer.j2")),
+            f"{SYSTEMD}/store-bucket.service": File(fill(PACKAGE, "bucket.service.j2", program=PROGRAM)),
+            f"{SYSTEMD}/store-tidy.service": File(fill(PACKAGE, "tidy.service.j2", servers=tidied, folder=FOLDER)),
+            f"{SYSTEMD}/store-tidy.timer": File(fill(PACKAGE, "tidy.timer.j2")),
         }
 
     def secret_files(self, topology: Topology, machine: str, secrets: Mapping[str, str]) -> Mapping[str, File]:
@@ -96,8 +100,14 @@ class StoreService(HostedService):
         account, _, user = ACCESS_KEY.partition(":")
         places = topology.archive.repositories.values() if topology.archive else ()
         region = next((place.region for place in places if place.store == machine), REGION)
-        proxy = _fill(
-            "proxy-server.conf.j2", port=PROXY_PORT, account=account, user=user, key=secrets[SECRET], region=region
+        proxy = fill(
+            PACKAGE,
+            "proxy-server.conf.j2",
+            port=PROXY_PORT,
+            account=account,
+            user=user,
+            key=secrets[SECRET],
+            region=region,
         )
         settings = {
             "host": f"{machine}.{topology.domain}",
@@ -112,7 +122,7 @@ class StoreService(HostedService):
         }
         return {
             f"{FOLDER}/proxy-server.conf": _of_swift(proxy),
-            f"{FOLDER}/swift.conf": _of_swift(_fill("swift.conf.j2", salt=secrets[HASH])),
+            f"{FOLDER}/swift.conf": _of_swift(fill(PACKAGE, "swift.conf.j2", salt=secrets[HASH])),
             str(SETTINGS): File(json.dumps(settings, indent=1) + "\n", mode=0o600),
         }
 
@@ -128,8 +138,8 @@ class StoreService(HostedService):
 
     def prepare(self, topology: Topology, machine: str) -> str:
         """Return the script that makes Swift's rings: one device, one copy of everything."""
-        rings = _fill("rings.py.j2", folder=FOLDER, servers=SERVERS, part_power=PART_POWER)
-        return _fill("prepare.sh.j2", rings=rings, devices=DEVICES)
+        rings = fill(PACKAGE, "rings.py.j2", folder=FOLDER, servers=SERVERS, part_power=PART_POWER)
+        return fill(PACKAGE, "prepare.sh.j2", rings=rings, devices=DEVICES)
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
         """Return the units of the S3 store that start on boot."""
@@ -150,7 +160,3 @@ class StoreService(HostedService):
 
 def _of_swift(text: str) -> File:
     return File(text, mode=0o600, owner="swift", group="swift")
-
-
-def _fill(template: str, **values: object) -> str:
-    return fill(PACKAGE, template, **values)

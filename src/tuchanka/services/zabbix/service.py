@@ -143,7 +143,6 @@ class ZabbixAgents(Service):
     """The agents: they answer only the server, which has the lab's key."""
 
     name = "zabbix agents"
-    on_machines = False
 
     def used(self, topology: Topology) -> bool:
         """Say whether a machine has the server."""
@@ -243,15 +242,15 @@ class ZabbixService(HostedService):
         }
         own = resources.files(PACKAGE).joinpath("own_zabbix.py").read_text(encoding="utf-8")
         return {
-            "/etc/zabbix/zabbix_server.conf": File(_fill("zabbix_server.conf.j2", **values)),
-            "/etc/zabbix/zabbix.conf.php": File(_fill("zabbix.conf.php.j2", **values)),
-            f"{FOLDER}/nginx.conf": File(_fill("nginx.conf.j2", **values)),
-            f"{FOLDER}/php.conf": File(_fill("php.conf.j2", **values)),
+            "/etc/zabbix/zabbix_server.conf": File(fill(PACKAGE, "zabbix_server.conf.j2", **values)),
+            "/etc/zabbix/zabbix.conf.php": File(fill(PACKAGE, "zabbix.conf.php.j2", **values)),
+            f"{FOLDER}/nginx.conf": File(fill(PACKAGE, "nginx.conf.j2", **values)),
+            f"{FOLDER}/php.conf": File(fill(PACKAGE, "php.conf.j2", **values)),
             OWN_PROGRAM: File(f"#!/usr/bin/python3\n{own}", mode=0o755),
             IMPORTED: File(json.dumps(template(), indent=1) + "\n"),
             MONITORED: File(write_monitored(monitored(topology))),
             **_collector_files(topology),
-            **{f"{SYSTEMD}/{unit}.service": File(_fill(f"{unit}.service.j2", **values)) for unit in OWN},
+            **{f"{SYSTEMD}/{unit}.service": File(fill(PACKAGE, f"{unit}.service.j2", **values)) for unit in OWN},
         }
 
     def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
@@ -284,7 +283,7 @@ class ZabbixService(HostedService):
 
     def prepare(self, topology: Topology, machine: str) -> str:
         """Return the script that makes the server's database."""
-        return _fill("prepare.sh.j2", options=format_environment())
+        return fill(PACKAGE, "prepare.sh.j2", options=format_environment())
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
         """Return the units of the Zabbix server's machine that start on boot."""
@@ -301,10 +300,6 @@ class ZabbixService(HostedService):
     def check(self, topology: Topology, machine: str) -> str:
         """Return a script that looks at every part, and asks the API."""
         return f"env '{format_environment()}' {OWN_PROGRAM} check"
-
-
-def _fill(template: str, **values: object) -> str:
-    return fill(PACKAGE, template, **values)
 
 
 def _collector_files(topology: Topology) -> dict[str, File]:
