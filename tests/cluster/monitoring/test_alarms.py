@@ -236,6 +236,15 @@ def test_the_services_of_a_node_that_is_off_are_not_mentioned(monkeypatch: pytes
     assert seen.reasons[CLUSTER.name] == (f"{B} is off", *found[A])
 
 
+@pytest.mark.parametrize("line", [f"{A} is off", "no quorum", "writes to krogan2 are DOWN", "run 'tuchanka restore'"])
+def test_the_words_of_a_service_check_decide_nothing(line: str) -> None:
+    def judge(problem: str) -> list[object]:
+        verdicts = judge_alarms(measure_cluster(CLUSTER, HEALTHY, {A: (problem,)}))
+        return [(verdict.key, verdict.alarm.severity, verdict.command) for verdict in verdicts if verdict.on]
+
+    assert judge(line) == judge("the archive is late") == [(f"ServiceFailing {A}", "warning", ())]
+
+
 @pytest.mark.parametrize("kind", sorted(ADVISORY))
 def test_an_advisory_finding_is_no_false_alarm_in_a_trial(kind: Code) -> None:
     state = copies(**{B: {"found": (Finding(kind, "is at risk", "correct that"),)}})
