@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Self, TypeAlias
 
 from tuchanka.cluster.deployment.folder import StateFolder
-from tuchanka.cluster.deployment.secrets import Secrets, ensure_keys, ensure_secrets
+from tuchanka.cluster.deployment.secrets import Secrets, ensure_secrets
 from tuchanka.machines.base import Machine, Node, Provider
 from tuchanka.services import registry
 from tuchanka.topology.types import Cluster, Topology
@@ -126,10 +126,6 @@ class Lab(Deployment):
     def way_to(self, cluster: Cluster, addresses: Iterable[str], port: int) -> AbstractAsyncContextManager[Way]:
         """Return the addresses unchanged: the lab's network reaches them directly."""
         return nullcontext(({address: address for address in addresses}, port))
-
-    def ensure_keys(self) -> None:
-        """Make the SSH keys that are missing."""
-        ensure_keys(self.folder, self.topology)
 
 
 def needed_by(topology: Topology, clusters: Sequence[Cluster]) -> tuple[str, ...]:

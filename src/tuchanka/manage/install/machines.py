@@ -14,7 +14,7 @@ from tuchanka.cluster.deployment.archive_ids import read_archive_ids
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.deployment.record import REPLACED, with_record
-from tuchanka.cluster.deployment.secrets import authority_files, certificate_files, ssh_files
+from tuchanka.cluster.deployment.secrets import authority_files, certificate_files, ensure_keys, ssh_files
 from tuchanka.cluster.deployment.system import ENABLE, system_files
 from tuchanka.machines.base import Bmc, LiveSnapshots, Machine, Node, come_to_rest, make_ready
 from tuchanka.machines.systems import system_of
@@ -119,7 +119,7 @@ for file; do [ ! -e "$file" ] || [ -e "{REPLACED}$file" ] || cp -p --parents "$f
 
 async def create(lab: Lab, machine: Machine, _: Note) -> None:
     """Make the machine known by its name, address and SSH key, from its first boot on, which comes later."""
-    lab.ensure_keys()
+    ensure_keys(lab.folder, lab.topology)
     files = system_files(lab.topology, lab.topology.machine(machine.name))
     files |= ssh_files(lab.folder, lab.topology, machine.name)
     await machine.seed(files)
