@@ -21,7 +21,7 @@ from tuchanka.cluster.alarm_rules import ADVISORY, ALARMS
 from tuchanka.cluster.alarms import HELP, judge_alarms, measure_cluster, measure_clusters, measure_outlooks
 from tuchanka.cluster.monitoring.dashboard import dashboard
 from tuchanka.cluster.monitoring.exposition import as_figures
-from tuchanka.cluster.monitoring.prometheus import registry, rules
+from tuchanka.cluster.monitoring.prometheus import MetricsCollector, rules
 from tuchanka.cluster.state import ClusterState, Copy, DeviceState, PairState, TimeAlone
 from tuchanka.services.zabbix.service import template
 from tuchanka.stacks.common import on_duty
@@ -112,7 +112,7 @@ def test_every_figure_is_told_and_explained() -> None:
         (replace(CLUSTER, rejoin="automatic"), copies(**{B: {"gauges": read_hazards("krogan2", checks).gauges}}))
     )
     found = (*measure_clusters(seen, {"depot": ()}, {"krogan2": 0}), *measure_outlooks(CLUSTER, {A: ""}))
-    text = generate_latest(registry((*found, *as_figures(judge_alarms(found))))).decode()
+    text = generate_latest(MetricsCollector(lambda: (*found, *as_figures(judge_alarms(found))))).decode()
     for name in HELP:
         assert f"\n{name}{{" in text
     assert 'tuchanka_instance_primaries{cluster="tuchanka2",instance="krogan2"} 1.0' in text

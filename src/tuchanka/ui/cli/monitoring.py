@@ -19,7 +19,7 @@ from tuchanka.cluster.alarms import Judged, Metric, judge_alarms, measure_cluste
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.monitoring.dashboard import dashboard
 from tuchanka.cluster.monitoring.exposition import UNREADABLE, with_alarms
-from tuchanka.cluster.monitoring.prometheus import registry, rules, serve
+from tuchanka.cluster.monitoring.prometheus import MetricsCollector, rules, serve
 from tuchanka.cluster.state import ClusterState
 from tuchanka.manage.operations.notify import send_test_messages
 from tuchanka.node.postgres.psql import NOT_CONNECTED
@@ -137,7 +137,7 @@ def metrics(
         return
     watching = watch_clusters(call_of(context), clusters)
     if listen is None:
-        typer.echo(generate_latest(registry(with_alarms(run(_figures(watching))))).decode(), nl=False)
+        typer.echo(generate_latest(MetricsCollector(lambda: with_alarms(run(_figures(watching))))).decode(), nl=False)
         return
     address, _, port = listen.rpartition(":")
     if not address or not port.isdecimal() or not 0 < int(port) < 65536:
