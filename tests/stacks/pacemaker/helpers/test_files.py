@@ -6,7 +6,6 @@ import subprocess
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -23,12 +22,12 @@ from tuchanka.stacks.pacemaker.render.helpers import (
     RULES,
     SETTINGS,
     WATCH,
-    Settings,
     name_agent,
-    render_files,
+    render_helper_files,
     text,
 )
 from tuchanka.stacks.pacemaker.render.helpers import PARTS as AGENT_PARTS
+from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.failover import ALL, STOCK
 from tuchanka.topology.load import load
 
@@ -37,21 +36,7 @@ UNITS = (
     *("postgres-watch.service", "pacemaker-watch.service", "vips-elsewhere.service"),
     *(f"pacemaker.service.d/{name}.conf" for name in ("postgres-watch", "tuchanka", "vips")),
 )
-TOLD = Settings(
-    hang_s=3,
-    storage_s=3,
-    again_s=20,
-    silent_s=8,
-    still_s={"promote": 15},
-    stopped_s=0.5,
-    patience_s=0.5,
-    primary_addresses={"orders": "192.0.2.1"},
-    copies={"orders": {1: "east", 3: "west"}},
-    without_vip=["routed"],
-    floating_addresses=["192.0.2.1", "192.0.2.2"],
-    failback=True,
-    fence_agents=["fence_ipmilan"],
-)
+WITH_DEVICES = load(Path(__file__).parents[4] / "examples/fencing.toml")
 INSTALLED = sorted(
     file.name
     for file in Path(next(iter(package.__path__))).iterdir()
@@ -60,8 +45,9 @@ INSTALLED = sorted(
 OF_A_PAIR = machine_files(load(Path(__file__).parents[4] / "examples/pair.toml"), "tuchanka2a")
 
 
-def files_of(**changed: Any) -> Mapping[str, File]:
-    return render_files(replace(TOLD, **changed))
+def files_of(*, is_adopted: bool = False) -> Mapping[str, File]:
+    cluster = WITH_DEVICES.cluster("tuchanka2")
+    return render_helper_files(cluster, timing_of(WITH_DEVICES, cluster), is_adopted=is_adopted)
 
 
 def test_the_helpers_have_their_programs_units_and_settings():
@@ -77,8 +63,8 @@ def test_stock_is_nothing_at_all():
     assert name_agent(STOCK) == "ocf:heartbeat:pgsqlms"
 
 
-def test_without_an_automatic_failback_nothing_waits_for_a_copy():
-    assert set(files_of()) - set(files_of(failback=False)) == {CAUGHT_UP}
+def test_an_adopted_cluster_has_no_failback_and_keeps_its_fence_agents():
+    assert set(files_of()) - set(files_of(is_adopted=True)) == {CAUGHT_UP, "/usr/sbin/fence_ipmilan_at_once"}
 
 
 def test_every_setting_is_read_by_a_program_or_a_unit():
@@ -86,7 +72,7 @@ def test_every_setting_is_read_by_a_program_or_a_unit():
     readers = "".join(file.content for path, file in files.items() if path != SETTINGS)
     for name in re.findall(r"^([A-Z_]+)=", files[SETTINGS].content, re.MULTILINE):
         assert name in readers, name
-    assert "PRIMARY_ADDRESS_orders=192.0.2.1\n" in files[SETTINGS].content
+    assert "PRIMARY_ADDRESS_krogan2=192.168.93.103\n" in files[SETTINGS].content
     assert "PRIMARY_ADDRESS_$INSTANCE" in readers
 
 

@@ -18,7 +18,6 @@ from tuchanka.stacks.pacemaker.adopt.corosync import read_corosync
 from tuchanka.stacks.pacemaker.adopt.installed import MARK
 from tuchanka.stacks.pacemaker.render import helpers
 from tuchanka.stacks.pacemaker.render.files import noticed_ms
-from tuchanka.stacks.pacemaker.render.pcs import SILENT_SLACK_S
 from tuchanka.stacks.pacemaker.timing.rules import least_fencing_ms
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.topology.failover import ALL
@@ -47,27 +46,10 @@ def list_paf_instances(cluster: Cluster) -> list[Instance]:
 
 
 def render_helpers(cluster: Cluster, timing: Timing) -> dict[str, File]:
-    """Return path → file of the helpers.
-
-    The agent is told no nodes and no primary address. It would then keep replication slots, rewrite
-    ``primary_conninfo``, and wait for a cold start by tuchanka, which an adopted cluster doesn't have.
-    """
+    """Return path → file of an adopted cluster's helpers; empty with stock PAF."""
     if timing.helpers.stock:
         return {}
-    settings = helpers.Settings(
-        hang_s=timing.hang_timeout_s,
-        storage_s=timing.storage_timeout_s,
-        again_s=timing.first_aid_again_s,
-        silent_s=timing.wal_receiver_timeout_ms // 1000 + SILENT_SLACK_S,
-        still_s={"promote": timing.promote_timeout_s, "demote": timing.demote_timeout_s},
-        stopped_s=timing.stopped_patience_s,
-        patience_s=timing.watch_patience_s,
-        primary_addresses={},
-        copies={},
-        floating_addresses=[str(vip.address) for instance in cluster.instances for vip in instance.vips],
-        failback=False,
-    )
-    files = helpers.render_files(settings)
+    files = helpers.render_helper_files(cluster, timing, is_adopted=True)
     files[helpers.SETTINGS] = File(f"{files[helpers.SETTINGS].content}{MARK}\n")
     if cluster.witness:
         wait_s = math.ceil(noticed_ms(timing) / 1000)

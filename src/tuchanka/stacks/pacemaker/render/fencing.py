@@ -99,13 +99,6 @@ def agent_names(cluster: Cluster) -> tuple[str, ...]:
     return tuple(sorted({at_once(device.agent) for device in cluster.fencing.devices}))
 
 
-def wrapped_agents(cluster: Cluster, timing: Timing) -> tuple[str, ...]:
-    """Return the fence agents that are wrapped, so that the watchdog's time counts from when they are asked."""
-    if not timing.counts_at_once:
-        return ()
-    return tuple(sorted({device.agent for device in cluster.fencing.devices}))
-
-
 def fencing_files(cluster: Cluster, node: str) -> dict[str, File]:
     """Return path → file of the programs by which a node's agents get at the passwords of the others' devices."""
     files: dict[str, File] = {}

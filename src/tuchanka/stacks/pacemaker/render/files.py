@@ -36,9 +36,8 @@ from tuchanka.stacks.common.storage import storage_files
 from tuchanka.stacks.pacemaker.observe import readiness
 from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES
 from tuchanka.stacks.pacemaker.observe.nodes import report_script, report_sections
-from tuchanka.stacks.pacemaker.render import pcs
 from tuchanka.stacks.pacemaker.render.fencing import fencing_files
-from tuchanka.stacks.pacemaker.render.helpers import FOLLOWING, UNITS, is_told_primary, slot_name
+from tuchanka.stacks.pacemaker.render.helpers import FOLLOWING, UNITS, is_told_primary, render_helper_files, slot_name
 from tuchanka.stacks.pacemaker.render.pairs import render_pair_files
 from tuchanka.stacks.pacemaker.render.rejoin import count_needed_standbys, render_rejoin_files
 from tuchanka.stacks.pacemaker.render.role_checks import render_role_check_files
@@ -263,7 +262,7 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
     if cluster.stack != "pacemaker":
         return files
     timing = timing_of(topology, cluster)
-    files |= quorum_files(topology, cluster, timing, machine) | pcs.helpers_files(cluster, timing)
+    files |= quorum_files(topology, cluster, timing, machine) | render_helper_files(cluster, timing)
     files |= (
         command_files(cluster, machine)
         | fencing_files(cluster, machine)

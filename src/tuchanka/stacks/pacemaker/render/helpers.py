@@ -1,15 +1,14 @@
 """The files that the helpers of a node are made of: the programs of ``node/agent``, and the settings that they read.
 
 The programs are put on a node as they are; what differs between clusters is in ``/etc/tuchanka/helpers.conf``.
-Nothing here knows the stack or its timing: values come as arguments.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterator
 from importlib import resources
 
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import RUN_SERVER
+from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.topology.endpoint import can_follow_vip
 from tuchanka.topology.failover import Helpers
 from tuchanka.topology.instance import Instance
@@ -35,6 +34,10 @@ UNITS = "/etc/systemd/system"
 INSTANCE_UNIT = f"{UNITS}/postgres-instance@.service"
 SBIN = "/usr/sbin"
 """Where Pacemaker looks for fence agents."""
+# A walreceiver that works ends by itself after wal_receiver_timeout without a word from the primary.
+SILENT_SLACK_S = 3
+MET_JOINING_S = 0.3
+"""Nodes that start by themselves are members already, so a new controller waits only for the other daemons."""
 SERVICES = ("pacemaker-watch.service", "postgres-watch.service", "vips-elsewhere.service")
 # One whose file has gone is stopped while systemd still knows how; without its settings none runs a command for that.
 IN_FORCE = f"""\
@@ -48,40 +51,6 @@ for unit in {" ".join(SERVICES)}; do
     test ! -e {UNITS}/$unit || ! systemctl is-active --quiet pacemaker || systemctl reload-or-restart $unit
 done"""
 """The script that puts changed files of the helpers in force while Pacemaker runs."""
-
-
-@dataclass(frozen=True, slots=True)
-class Settings:
-    """What the helpers of one node are told.
-
-    ``hang_s``, ``storage_s``, ``again_s`` and ``silent_s`` are first aid's, ``still_s`` maps actions to how long
-    nothing may move in them, ``stopped_s`` is the patience of the watch over the servers, ``patience_s`` that of the
-    watch over Pacemaker, all in seconds. ``primary_addresses`` maps each instance to the address of its primary,
-    ``copies`` to its nodes by their numbers in corosync; ``floating_addresses`` are all of the cluster's.
-    ``failback`` says whether ``apply`` can turn an automatic failback on; ``fence_agents`` are those that have a
-    watchdog behind them. ``slots`` maps each instance to the addresses of its nodes, by their names; ``max_lag`` to
-    the bytes that a standby may lack and still be promoted. No VIP follows the primaries of those ``without_vip``.
-    ``joining_s`` replaces the time for which a new controller may sleep. ``crash_failover`` names the pairs with
-    that key.
-    """
-
-    hang_s: int
-    storage_s: int
-    again_s: int
-    silent_s: int
-    still_s: Mapping[str, int]
-    stopped_s: float
-    patience_s: float
-    primary_addresses: Mapping[str, str]
-    copies: Mapping[str, Mapping[int, str]]
-    floating_addresses: Sequence[str]
-    failback: bool
-    fence_agents: Sequence[str] = ()
-    slots: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
-    max_lag: Mapping[str, int] = field(default_factory=dict)
-    without_vip: Sequence[str] = ()
-    joining_s: float = 0.0
-    crash_failover: Sequence[str] = ()
 
 
 def name_agent(helpers: Helpers) -> str:
@@ -104,47 +73,66 @@ def is_told_primary(cluster: Cluster, instance: Instance) -> bool:
     return not can_follow_vip(cluster, instance) and len(instance.nodes) > 2
 
 
-def render_files(settings: Settings) -> dict[str, File]:
-    """Return path → file of the resource agent, the watch services and helpers.conf; the same on every node."""
+def render_helper_files(cluster: Cluster, timing: Timing, *, is_adopted: bool = False) -> dict[str, File]:
+    """Return path → file of the resource agent, the watch services and helpers.conf; empty with stock PAF.
+
+    The files are the same on every node. An adopted cluster gets no agent for a failback, and keeps its fence agents.
+    """
+    if timing.helpers.stock:
+        return {}
     files = {AGENT: _program("pgsqlms.pl"), RUN_SERVER: _program("run_server.pl")}
     files |= _as_they_are(*(f"{FOLDER}/{name}" for name in PARTS), INSTANCE_UNIT)
     files[POSTGRES_WATCH] = _program("postgres_watch.pl")
     files |= _unit("postgres-watch.service", drop_in="postgres-watch.conf")
-    if settings.failback:
+    if not is_adopted:
         files[CAUGHT_UP] = _program("caught_up.py")
     files[WATCH] = _program("pacemaker_watch.pl")
     files |= _unit("pacemaker-watch.service", drop_in="tuchanka.conf", service="RestartSec=10ms\n")
-    if settings.floating_addresses:
+    if any(instance.vips for instance in cluster.instances):
         files[RULES] = File(text("vips.nft"))
         files |= _unit("vips-elsewhere.service", drop_in="vips.conf")
-    files |= {f"{SBIN}/{at_once(agent)}": _program("fence_at_once.pl") for agent in settings.fence_agents}
-    files[SETTINGS] = File("".join(f"{line}\n" for line in _format_settings(settings)))
+    if timing.counts_at_once and not is_adopted:
+        for agent in sorted({device.agent for device in cluster.fencing.devices}):
+            files[f"{SBIN}/{at_once(agent)}"] = _program("fence_at_once.pl")
+    files[SETTINGS] = File("".join(f"{line}\n" for line in _format_settings(cluster, timing, is_adopted=is_adopted)))
     return files
 
 
-def _format_settings(settings: Settings) -> Iterator[str]:
-    """Yield the lines of helpers.conf; node/agent/README.md describes them."""
+def _format_settings(cluster: Cluster, timing: Timing, *, is_adopted: bool) -> Iterator[str]:
+    """Yield the lines of helpers.conf; node/agent/README.md describes them.
+
+    The agent of an adopted cluster is told of no instance. It would then keep replication slots, rewrite
+    ``primary_conninfo``, and wait for a cold start by tuchanka, which an adopted cluster doesn't have.
+    """
+    instances = () if is_adopted else cluster.instances
+    by_name = sorted(instances, key=lambda instance: instance.name)
     yield "# Settings of the helpers on this node, NAME=value: see docs/reference/failover.md of tuchanka."
-    yield from (f"MAX_LAG_{name}={most}" for name, most in sorted(settings.max_lag.items()))
-    yield f"FIRST_AID_HANG_S={settings.hang_s}"
-    yield f"FIRST_AID_STORAGE_S={settings.storage_s}"
-    yield f"FIRST_AID_SILENT_S={settings.silent_s}"
-    yield f"FIRST_AID_AGAIN_S={settings.again_s}"
-    yield from (f"NO_VIP_{name}=yes" for name in sorted(settings.without_vip))
-    yield from (f"{action.upper()}_STILL_S={seconds}" for action, seconds in settings.still_s.items())
-    for name, nodes in sorted(settings.copies.items()):
-        yield f"COPIES_{name}={','.join(f'{number}:{node}' for number, node in nodes.items())}"
-    for name, addresses in sorted(settings.slots.items()):
-        yield f"SLOTS_{name}={','.join(f'{node}:{address}' for node, address in addresses.items())}"
-    yield f"WATCH_STOPPED_S={settings.stopped_s:.2f}"
-    if settings.crash_failover:
-        yield f"CRASH_FAILOVER={','.join(settings.crash_failover)}"
-    yield from (f"PRIMARY_ADDRESS_{name}={address}" for name, address in sorted(settings.primary_addresses.items()))
-    yield f"WATCH_PATIENCE_S={settings.patience_s:.2f}"
-    if settings.joining_s:
-        yield f"WATCH_JOINING_S={settings.joining_s}"
-    if settings.floating_addresses:
-        yield f"FLOATING_ADDRESSES={','.join(settings.floating_addresses)}"
+    yield from (f"MAX_LAG_{instance.name}={instance.max_lag_bytes}" for instance in by_name if instance.max_lag_bytes)
+    yield f"FIRST_AID_HANG_S={timing.hang_timeout_s}"
+    yield f"FIRST_AID_STORAGE_S={timing.storage_timeout_s}"
+    yield f"FIRST_AID_SILENT_S={timing.wal_receiver_timeout_ms // 1000 + SILENT_SLACK_S}"
+    yield f"FIRST_AID_AGAIN_S={timing.first_aid_again_s}"
+    yield from (f"NO_VIP_{instance.name}=yes" for instance in by_name if not can_follow_vip(cluster, instance))
+    yield f"PROMOTE_STILL_S={timing.promote_timeout_s}"
+    yield f"DEMOTE_STILL_S={timing.demote_timeout_s}"
+    for instance in by_name:
+        copies = (f"{node.number}:{node.name}" for node in cluster.nodes if node.name in instance.nodes)
+        yield f"COPIES_{instance.name}={','.join(copies)}"
+    for instance in by_name:
+        yield f"SLOTS_{instance.name}={','.join(f'{node}:{cluster.node(node).address}' for node in instance.nodes)}"
+    yield f"WATCH_STOPPED_S={timing.stopped_patience_s:.2f}"
+    if pairs := [
+        pair.name for pair in instances if pair.is_pair and pair.synchronous and pair.synchronous.crash_failover
+    ]:
+        yield f"CRASH_FAILOVER={','.join(pairs)}"
+    for instance in by_name:
+        if instance.has_vip:
+            yield f"PRIMARY_ADDRESS_{instance.name}={instance.primary_vip.address}"
+    yield f"WATCH_PATIENCE_S={timing.watch_patience_s:.2f}"
+    if cluster.heals_itself and cluster.fencing.commit_fence and not is_adopted:
+        yield f"WATCH_JOINING_S={MET_JOINING_S}"
+    if vips := [str(vip.address) for instance in cluster.instances for vip in instance.vips]:
+        yield f"FLOATING_ADDRESSES={','.join(vips)}"
 
 
 def text(name: str) -> str:

@@ -9,67 +9,23 @@ holds only where a transient node attribute says that the copy has caught up; Pa
 its node.
 """
 
-from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.node.links.settings import CUT_OFF_ATTRIBUTE
 from tuchanka.services.templating import fill
 from tuchanka.stacks.pacemaker.render import fencing
-from tuchanka.stacks.pacemaker.render.fencing import wrapped_agents
-from tuchanka.stacks.pacemaker.render.helpers import Settings, name_agent, render_files
+from tuchanka.stacks.pacemaker.render.helpers import name_agent
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
-from tuchanka.topology.endpoint import can_follow_vip
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import find_client_subnet, has_two_networks
 from tuchanka.topology.types import Cluster, Topology
 
-# A walreceiver that works ends by itself after wal_receiver_timeout without a word from the primary.
-SILENT_SLACK_S = 3
+PACKAGE = "tuchanka.stacks.pacemaker.render"
 PREFERENCE = 500
 """More than the difference of the scores (1001 of a primary, 690 or more of a standby that streams) and the
 stickiness of the primary and its VIP; so little that a score below 0 stays below 0."""
 CUT_OFF_PENALTY = 600
 """More than the ``PREFERENCE`` and the stickiness, and less than the score of any standby that streams."""
-MET_JOINING_S = 0.3
-"""Nodes that start by themselves are members already, so a new controller waits only for the other daemons."""
-
-
-def helpers_files(cluster: Cluster, timing: Timing) -> dict[str, File]:
-    """Return path → file of tuchanka's resource agent and watch services for any node; empty with stock PAF."""
-    if timing.helpers.stock:
-        return {}
-    settings = Settings(
-        hang_s=timing.hang_timeout_s,
-        storage_s=timing.storage_timeout_s,
-        again_s=timing.first_aid_again_s,
-        silent_s=timing.wal_receiver_timeout_ms // 1000 + SILENT_SLACK_S,
-        still_s={"promote": timing.promote_timeout_s, "demote": timing.demote_timeout_s},
-        stopped_s=timing.stopped_patience_s,
-        patience_s=timing.watch_patience_s,
-        joining_s=MET_JOINING_S if cluster.heals_itself and cluster.fencing.commit_fence else 0.0,
-        primary_addresses={
-            instance.name: str(instance.primary_vip.address) for instance in cluster.instances if instance.has_vip
-        },
-        without_vip=[instance.name for instance in cluster.instances if not can_follow_vip(cluster, instance)],
-        copies={
-            instance.name: {node.number: node.name for node in cluster.nodes if node.name in instance.nodes}
-            for instance in cluster.instances
-        },
-        floating_addresses=[str(vip.address) for instance in cluster.instances for vip in instance.vips],
-        failback=True,
-        fence_agents=wrapped_agents(cluster, timing),
-        slots={
-            instance.name: {node: str(cluster.node(node).address) for node in instance.nodes}
-            for instance in cluster.instances
-        },
-        max_lag={instance.name: instance.max_lag_bytes for instance in cluster.instances if instance.max_lag_bytes},
-        crash_failover=[
-            pair.name
-            for pair in cluster.instances
-            if pair.is_pair and pair.synchronous and pair.synchronous.crash_failover
-        ],
-    )
-    return render_files(settings)
 
 
 def failback_lines(cluster: Cluster, instance: Instance, timing: Timing) -> str:
@@ -77,7 +33,7 @@ def failback_lines(cluster: Cluster, instance: Instance, timing: Timing) -> str:
     if instance.failback != "automatic" or timing.helpers.stock:
         return ""
     return fill(
-        "tuchanka.stacks.pacemaker.render",
+        PACKAGE,
         "pcs_failback.sh.j2",
         instance=instance,
         others=[node.name for node in cluster.nodes if node.name != instance.home],
@@ -87,16 +43,11 @@ def failback_lines(cluster: Cluster, instance: Instance, timing: Timing) -> str:
     )
 
 
-def cluster_script(cluster: Cluster, timing: Timing) -> str:
-    """Return the script that sets the cluster's properties."""
-    return fill("tuchanka.stacks.pacemaker.render", "pcs_cluster.sh.j2", cluster=cluster, timing=timing)
-
-
 def instance_scripts(topology: Topology, cluster: Cluster, timing: Timing) -> dict[str, str]:
     """Return instance → the script that makes its resources and constraints."""
     return {
         instance.name: fill(
-            "tuchanka.stacks.pacemaker.render",
+            PACKAGE,
             "pcs_instance.sh.j2",
             cluster=cluster,
             instance=instance,
@@ -117,7 +68,7 @@ def instance_scripts(topology: Topology, cluster: Cluster, timing: Timing) -> di
 def scripts(topology: Topology, cluster: Cluster) -> dict[str, str]:
     """Return script name → text of a cluster, in the order in which they are to be run."""
     timing = timing_of(topology, cluster)
-    numbered = {"00-cluster.sh": cluster_script(cluster, timing)}
+    numbered = {"00-cluster.sh": fill(PACKAGE, "pcs_cluster.sh.j2", cluster=cluster, timing=timing)}
     if cluster.fencing.device or cluster.fencing.commit_fence:
         numbered["00-fencing.sh"] = fencing.script(cluster, timing)
     for number, (name, text) in enumerate(instance_scripts(topology, cluster, timing).items(), 1):
