@@ -26,6 +26,8 @@ IMPORTERS = {
     "local_copy": ("api/opening.py",),
     "history": ("trials/campaign/history.py",),
     "topology": ("trials/campaign/history.py", "api/download.py"),
+    # A move finds the old shapes inside its databases.
+    "moves": ("manage/moves/",),
     # Opening refuses older nodes, and the start of a cluster that is down can't wait for ``apply``.
     "servers.older_nodes": (*APPLY, "api/opening.py", "api/operating.py", "manage/operations/"),
     # An upgrade of PostgreSQL writes settings that the previous release's programs have to read.

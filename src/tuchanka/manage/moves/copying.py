@@ -34,6 +34,7 @@ from tuchanka.manage.moves.global_objects import (
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import PATIENCE_S, Side, blockers, let_in, patiently
 from tuchanka.manage.moves.statements import NAME, OURS, PUBLISHED, passing_slot
+from tuchanka.migrations.moves import CONVERT_KEYLESS
 from tuchanka.node.postgres.long_work import psql_long
 from tuchanka.node.postgres.psql import psql
 
@@ -147,15 +148,11 @@ select format('%s (pid %s): %s', usename, pid, left(regexp_replace(query, '\s+',
  where datname = current_database() and state = 'active' and pid <> pg_backend_pid() and query ~* '\mconcurrently\M';
 """
 
-# Creates the list of the changes to each table, with the statements that take them back. The tables in a list
-# "keyless", which have whole rows as their identities, are added to it.
+# Creates the list of the changes to each table, with the statements that take them back.
 STEPS = f"""
 begin;
 {STEP};
-select 'insert into {NAME}.step select ''identity of '' || name, name, null, ''alter table only '' || name ||
- '' replica identity default'' from {NAME}.keyless on conflict do nothing'
- where to_regclass('{NAME}.keyless') is not null \\gexec
-drop table if exists {NAME}.keyless;
+{CONVERT_KEYLESS}
 commit;
 """
 

@@ -29,6 +29,7 @@ from tuchanka.manage.moves.guards import must_have_no_more
 from tuchanka.manage.moves.record import Job, Move
 from tuchanka.manage.moves.side import Side, patiently
 from tuchanka.manage.moves.statements import MARK, PIN, USER_TABLES, wait_for_mark
+from tuchanka.migrations.moves import is_opened_without_marks
 from tuchanka.node.postgres.psql import ANSWER_S, psql
 from tuchanka.postgres.session import Session, session
 
@@ -373,8 +374,5 @@ async def opened(side: Side, move: Move) -> bool:
         TuchankaError: the server can't be asked.
     """
     if move.known is None:
-        # Without marks, only a database's connection limit shows that the database was opened.
-        names = ", ".join(literal(name) for name, limit in move.limits.items() if limit) or "null"
-        question = f"select datname from pg_database where datconnlimit <> 0 and datname in ({names});\n"
-        return bool((await psql(side.machine, side.port, question)).stdout)
+        return await is_opened_without_marks(side.machine, side.port, move.limits)
     return not (await psql(side.machine, side.port, following(move.databases))).stdout
