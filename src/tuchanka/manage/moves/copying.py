@@ -9,7 +9,6 @@ from dataclasses import dataclass, replace
 
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.base.quoting import identifier
-from tuchanka.base.runner import Completed
 from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
@@ -433,17 +432,14 @@ async def remove_followers(side: Side, databases: Collection[str]) -> None:
 async def remove(side: Side, databases: Collection[str]) -> None:
     """Drop those of the databases that exist on this side, with their subscriptions and sessions."""
     question = "select datname, datallowconn from pg_database;\n"
-    allows_connections = {name: allows for name, _, allows in _parted(await psql(side.machine, side.port, question))}
+    rows = (row.rpartition("|") for row in (await psql(side.machine, side.port, question)).stdout.splitlines())
+    allows_connections = {name: allows for name, _, allows in rows}
     for database in databases:
         if database in allows_connections:
             # A subscription keeps its database. One that was never finished has none.
             if allows_connections[database] == "t":
                 await psql(side.machine, side.port, sql.OURS + sql.UNSUBSCRIBE, database=database)
             await psql(side.machine, side.port, f"drop database {identifier(database)} with (force);\n")
-
-
-def _parted(answer: Completed) -> list[tuple[str, str, str]]:
-    return [line.rpartition("|") for line in answer.stdout.splitlines()]
 
 
 async def forget_slots(side: Side, databases: Collection[str]) -> None:

@@ -189,7 +189,7 @@ async def _follow(deployment: Deployment, move: Move, note: Note) -> Move:
         record.write(deployment.path, move)
         await must_serve(publisher, move)
         known = await copy_anew(deployment, move, publisher, subscriber, note)
-        move = _begun(deployment, replace(move, known=known), publisher, subscriber)
+        move = record_timelines(deployment, replace(move, known=known), publisher, subscriber)
     try:
         why_not = partial(broken, move, publisher, subscriber)
         await wait_copied(publisher, subscriber, move.databases, note, why_not)
@@ -203,13 +203,9 @@ async def _follow(deployment: Deployment, move: Move, note: Note) -> Move:
     return move
 
 
-async def begun(deployment: Deployment, move: Move) -> Move:
+def record_timelines(deployment: Deployment, move: Move, publisher: Side, subscriber: Side) -> Move:
     """Record the timelines of both primaries, between which the copy has begun, and return the updated move."""
-    return _begun(deployment, move, *await sides(deployment, move))
-
-
-def _begun(deployment: Deployment, move: Move, publisher: Side, subscriber: Side) -> Move:
-    move = replace(move, timelines={one.name: one.timeline for one in (publisher, subscriber)})
+    move = replace(move, timelines={side.name: side.timeline for side in (publisher, subscriber)})
     record.write(deployment.path, move)
     return move
 
@@ -270,7 +266,7 @@ async def ready(deployment: Deployment, move: Move) -> tuple[Side, Side]:
     return old, new
 
 
-async def prepare(deployment: Deployment, move: Move, old: Side, new: Side, progress: Progress) -> Move:
+async def prepare(move: Move, old: Side, new: Side, progress: Progress) -> Move:
     """Prepare a cutover while ``old`` serves, and return the move; raise ``DeploymentError`` if it can't work."""
     with progress.step("prepare", new.name) as note:
         limits = await databases_of(old)
@@ -305,7 +301,7 @@ async def hand(deployment: Deployment, move: Move, budget_s: float, progress: Pr
         DeploymentError: the other side doesn't follow.
     """
     old, new = await ready(deployment, move)
-    move = await prepare(deployment, move, old, new, progress)
+    move = await prepare(move, old, new, progress)
     async with sessions_with(old, move.databases) as there, sessions_with(new, move.databases) as here:
         record.write(deployment.path, replace(move, state="handing over"))
         with progress.step("hand over", f"→ {new.name}"):

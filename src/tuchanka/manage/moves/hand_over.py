@@ -1,4 +1,4 @@
-"""The jobs of pg_cron: they go along with their databases, and rest during the cut, for they would write on."""
+"""The cutover of a move, with the jobs of pg_cron, and the comparison of both sides' rows."""
 
 import asyncio
 import contextlib

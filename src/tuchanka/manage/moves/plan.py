@@ -92,7 +92,6 @@ select json_build_object(
    current_setting('max_replication_slots'))::int - (select count(*) from pg_replication_origin),
  'workers', least(current_setting('max_logical_replication_workers')::int,
    current_setting('max_worker_processes')::int - 1),
- 'copiers', current_setting('max_sync_workers_per_subscription')::int,
  'extensions', (select json_object_agg(name, default_version) from pg_available_extensions),
  'tablespaces', (select json_agg(spcname) from pg_tablespace),
  'shelved', (select coalesce(json_agg(datname), '[]') from pg_database where not datallowconn),

@@ -6,7 +6,6 @@ back; from then on the hand-over only goes forward, and a call that was killed t
 
 import time
 from dataclasses import replace
-from typing import Protocol
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.waiting import together
@@ -18,39 +17,14 @@ from tuchanka.manage.moves import engine, record
 from tuchanka.manage.moves.global_objects import open_databases
 from tuchanka.manage.moves.hand_over import sessions_with, take
 from tuchanka.manage.moves.record import Move
-from tuchanka.manage.moves.side import Side
 from tuchanka.manage.upgrade import logical
 from tuchanka.manage.upgrade.maintenance import reconfigurer_of, set_maintenance
 from tuchanka.manage.upgrade.vip_exchange import VipExchange
 from tuchanka.node.postgres.psql import psql
 from tuchanka.topology.types import Cluster
 
-
-class Endpoint(Protocol):
-    """What the clients know, and how it gets from one side to the other. Every method is safe to repeat."""
-
-    @property
-    def clusters(self) -> tuple[Cluster, ...]:
-        """The clusters that take part."""
-
-    @property
-    def port(self) -> int:
-        """The port of the new side after the cutover."""
-
-    async def prepare(self, deployment: Deployment, old: Side, new: Side) -> None:
-        """Make the preparations for a cutover that are possible while ``old`` still serves."""
-
-    async def take_back(self, deployment: Deployment) -> None:
-        """Undo what ``prepare`` did."""
-
-    async def home(self, deployment: Deployment) -> str:
-        """Return the node with the primary of the new side (the subscriber), whether it runs or not."""
-
-    async def swap(self, deployment: Deployment, home: str) -> None:
-        """Give the clients' port or VIPs to the new side, whose primary is on ``home``; its databases stay closed."""
-
-    async def adopt(self, deployment: Deployment, home: str, progress: Progress) -> Deployment:
-        """Update the cluster software and the stored topology after a cutover, and return the updated deployment."""
+type Endpoint = logical.SamePort | VipExchange
+"""What the clients know, and how it gets from one side to the other. Every method is safe to repeat."""
 
 
 def endpoint_of(deployment: Deployment, move: Move) -> Endpoint | None:
@@ -71,7 +45,7 @@ async def hand(
     """
     old, new = await engine.ready(deployment, move)
     await together(*(_must_be_healthy(deployment, cluster) for cluster in endpoint.clusters))
-    move = await engine.prepare(deployment, move, old, new, progress)
+    move = await engine.prepare(move, old, new, progress)
     record.write(deployment.path, replace(move, state="handing over"))
     try:
         for cluster in endpoint.clusters:
@@ -97,7 +71,7 @@ async def hand(
 
 
 async def _must_be_healthy(deployment: Deployment, cluster: Cluster) -> None:
-    reconfigurer_of(deployment, cluster)
+    reconfigurer_of(cluster)
     state = await stack_of(cluster).observe(deployment, cluster, thorough=True)
     if problems := list_problems(state, cluster):
         hint = "run 'tuchanka status' for details"

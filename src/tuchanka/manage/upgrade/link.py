@@ -90,7 +90,7 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
             raise DeploymentError(f"has no PostgreSQL {to}", where=node, hint=hint, code="no-postgresql")
         if not deployment.topology.environment.owns_machines:  # a lab has such data only from a killed upgrade
             await refuse_data(deployment.machine(node), replace(instance, postgresql=to).paths)
-    reconfigurer_of(deployment, cluster)
+    reconfigurer_of(cluster)
     state = await stack_of(cluster).observe(deployment, cluster)
     primary = state.instance(instance.name).primary
     problems = list_problems(state, cluster)
@@ -215,9 +215,9 @@ async def adopt_servers(
     deployment: Deployment, cluster: Cluster, instance: Instance, upgrade: Upgrade, progress: Progress
 ) -> None:
     """Make the stack manage the new version's servers, and end the maintenance mode."""
-    old, new = get_versions(instance, upgrade)
+    _, new = get_versions(instance, upgrade)
     with progress.step("adopt", cluster.name) as note:
-        await adopt(deployment, cluster, old, new, note)
+        await adopt(deployment, cluster, new, note)
 
 
 async def _make_empty(deployment: Deployment, machine: Node, old: Instance, new: Instance) -> None:

@@ -36,6 +36,7 @@ from tuchanka.node.postgres import pg_ctl, storage
 from tuchanka.node.postgres.base_backup import base_backup, is_fresh_copy
 from tuchanka.node.postgres.long_work import run_long
 from tuchanka.node.postgres.psql import psql
+from tuchanka.node.postgres.recover import is_standby
 from tuchanka.node.postgres.work_unit import stop_work, wait_for_work
 from tuchanka.postgres import pg_upgrade
 from tuchanka.postgres.logical_slots import WITHOUT_SYNC
@@ -73,8 +74,7 @@ class SamePort:
     async def home(self, deployment: Deployment) -> str:
         """Return the node on which the subscribing version's data directory has no standby.signal."""
         for name in self.following.nodes:
-            signal = f"{self.following.paths.data}/standby.signal"
-            if (await deployment.machine(name).run(["test", "-e", signal], check=False)).status != 0:
+            if not await is_standby(deployment.machine(name), self.following.paths):
                 return name
         what = f"has no primary of PostgreSQL {self.following.postgresql}"
         raise DeploymentError(what, where=self.following.name, hint="restore the primary first", code="no-primary")
@@ -90,7 +90,8 @@ class SamePort:
         """Stop both versions on a node, and start the subscribing one on the instance's port, unless that is done."""
         machine = deployment.machine(node)
         if await pg_ctl.port(machine, self.following.paths) != self.port:
-            await together(servers.stop_server(machine, self.serving), servers.stop_server(machine, self.following))
+            both = self.serving, self.following
+            await together(*(pg_ctl.stop(machine, instance.paths, check=False) for instance in both))
             await pg_ctl.start_to_stay(machine, self.following.paths)
 
     async def adopt(self, deployment: Deployment, home: str, progress: Progress) -> Deployment:
@@ -101,7 +102,7 @@ class SamePort:
         with progress.step("swap", self.cluster.name):
             await together(*(self._swap_node(deployment, name) for name in self.following.nodes if name != home))
         with progress.step("adopt", self.cluster.name) as note:
-            await adopt(deployment, self.cluster, self.serving, self.following, note)
+            await adopt(deployment, self.cluster, self.following, note)
         text = deployment.folder.read_topology()
         keep_topology(
             deployment.folder, with_version(text, self.cluster.name, self.following), deployment.snapshots()
@@ -223,7 +224,7 @@ async def copy_data_files(deployment: Deployment, move: Move, progress: Progress
     with progress.step("standbys", new.name) as note:
         await servers.make_standbys(deployment, new.instance, home, note)
     await together(*(storage.remove(deployment.machine(name), follows) for name in new.instance.nodes))
-    return await engine.begun(deployment, move)
+    return engine.record_timelines(deployment, move, *await engine.sides(deployment, move))
 
 
 async def _convert_copy(deployment: Deployment, move: Move, old: Side, new: Side, progress: Progress) -> None:

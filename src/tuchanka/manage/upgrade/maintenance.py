@@ -10,7 +10,7 @@ from tuchanka.cluster.state import ClusterState
 from tuchanka.topology.types import Cluster
 
 
-def reconfigurer_of(deployment: Deployment, cluster: Cluster) -> Reconfigurer:
+def reconfigurer_of(cluster: Cluster) -> Reconfigurer:
     """Return what lets the cluster's stack take over other servers and VIPs.
 
     Raises:

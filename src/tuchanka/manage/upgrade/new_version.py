@@ -9,7 +9,6 @@ from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
-from tuchanka.cluster.state import ClusterState
 from tuchanka.machines.base import Node
 from tuchanka.manage.moves.side import PASSWORD_FILE
 from tuchanka.manage.upgrade.by_hand import take_system_settings, with_changes
@@ -33,9 +32,7 @@ from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster, Topology
 
 
-async def adopt(
-    deployment: Deployment, cluster: Cluster, instance: Instance, upgraded: Instance, note: Note = lambda _: None
-) -> ClusterState:
+async def adopt(deployment: Deployment, cluster: Cluster, upgraded: Instance, note: Note) -> None:
     """Make the stack and every file of the nodes know ``upgraded``, and wait until the cluster is healthy with it.
 
     Each node of the instance has a data directory of the new version; the new servers run on the old one's port, or
@@ -55,10 +52,10 @@ async def adopt(
     if_it_runs = ["sh", "-c", f'! {pg_ctl.runs(upgraded.paths.data)} || exec "$@"', "reload", *reload]
     await together(*(deployment.machine(node).run(if_it_runs, user="postgres") for node in upgraded.nodes))
     note("parameters")
-    await reconfigurer_of(deployment, cluster).adopt_version(deployment, cluster, upgraded)
+    await reconfigurer_of(cluster).adopt_version(deployment, cluster, upgraded)
     # To the topology as it was, the new version's servers are strangers on the instance's port.
     adopted = deployment.at(with_instance(deployment.topology, upgraded))
-    return await set_maintenance(adopted, adopted.topology.cluster(cluster.name), "off", note)
+    await set_maintenance(adopted, adopted.topology.cluster(cluster.name), "off", note)
 
 
 async def put_files(deployment: Deployment, cluster: Cluster, now: Topology, *, below: str = "/") -> None:
@@ -199,14 +196,9 @@ async def drop_copy_slots(deployment: Deployment, left: Instance) -> None:
     await together(*(psql(deployment.machine(name), left.port, DROP_COPY_SLOTS, check=False) for name in left.nodes))
 
 
-async def stop_server(machine: Node, instance: Instance) -> None:
-    """Stop the version's server on a node, if one runs."""
-    await pg_ctl.stop(machine, instance.paths, check=False)
-
-
 async def _clear(machine: Node, new: Instance) -> None:
     await stop_work(machine, new.paths)
-    await stop_server(machine, new)
+    await pg_ctl.stop(machine, new.paths, check=False)
     await storage.remove(machine, *new.paths.storage, new.paths.copying)
 
 

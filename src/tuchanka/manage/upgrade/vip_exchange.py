@@ -181,9 +181,7 @@ class VipExchange:
             with progress.step("adopt", cluster.name) as note:
                 await set_maintenance(deployment, cluster, "on", note)
                 await put_files(deployment, cluster, exchanged)
-                await reconfigurer_of(deployment, cluster).adopt_vips(
-                    deployment, cluster, exchanged.cluster(cluster.name)
-                )
+                await reconfigurer_of(cluster).adopt_vips(deployment, cluster, exchanged.cluster(cluster.name))
         await self.take_back(deployment)
         for cluster in self.clusters:
             with progress.step("healthy", cluster.name) as note:
@@ -195,5 +193,5 @@ class VipExchange:
 
 
 async def _set_vip(deployment: Deployment, node: Node, action: Literal["start", "stop"], address: str) -> None:
-    stack = reconfigurer_of(deployment, deployment.topology.cluster_of(node.name))
+    stack = reconfigurer_of(deployment.topology.cluster_of(node.name))
     await stack.set_vip(node, action, address, find_client_subnet(deployment.topology, node.name).prefixlen)
