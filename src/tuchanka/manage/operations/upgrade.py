@@ -32,6 +32,7 @@ from tuchanka.manage.upgrade.link import Upgrade
 from tuchanka.manage.upgrade.new_version import remove_servers
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.psql import psql
+from tuchanka.postgres import pg_upgrade
 from tuchanka.postgres.logical_slots import TRANSIENT
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.load import parse
@@ -207,14 +208,15 @@ async def plan_link(deployment: Deployment, request: UpgradeRequest, progress: P
     _render_new_topology(deployment, request)
     if upgrade.begun:
         return LinkPlan(request, upgrade, ())
-    await link.check(deployment, request.cluster, request.instance, upgrade, progress)
-    return LinkPlan(request, upgrade, await link.find_losses(deployment, request.instance, upgrade))
+    await link.check(deployment, upgrade, progress)
+    lost = await pg_upgrade.lost(deployment.machine(upgrade.node), upgrade.old.paths, upgrade.old.port)
+    return LinkPlan(request, upgrade, lost)
 
 
 async def drop_link(deployment: Deployment, plan: LinkPlan) -> None:
     """Remove the data directory and files that pg_upgrade's check has left, unless the upgrade was begun."""
     if not plan.upgrade.begun:
-        await link.forget(deployment, plan.request.instance, plan.upgrade)
+        await link.forget(deployment, plan.upgrade)
 
 
 async def upgrade_by_link(deployment: Deployment, plan: LinkPlan, progress: Progress) -> Gap | None:
@@ -234,7 +236,7 @@ def describe_link(
     upgraded = deployment.at(replace(as_applied(deployment.folder, topology), ssh=deployment.topology.ssh))
 
     async def save_old_version() -> None:
-        _record_trial_servers(deployment, instance, upgrade.new)
+        _record_trial_servers(deployment, instance, upgrade.new.postgresql)
         if deployment.topology.archive is not None and instance.archive:
             await back_up(deployment, instance, upgrade.node, "diff", progress)
         await archive_last_wal(deployment, instance.name, progress)
@@ -249,21 +251,21 @@ def describe_link(
     async def release() -> bool:
         if link.is_begun(deployment, instance):
             return False
-        await link.take_back(deployment, instance, upgrade)
+        await link.take_back(deployment, upgrade)
         return not (await stack_of(cluster).observe(deployment, cluster)).maintenance
 
     directory = _name_trial_servers(plan.request)
     acts = {
-        "maintenance": partial(link.begin, deployment, cluster, instance, upgrade, progress),
-        "convert": partial(link.convert_data, deployment, cluster, instance, upgrade, progress),
-        "start": partial(link.start_primary, deployment, instance, upgrade, progress),
-        "copy": partial(link.copy_standbys, deployment, instance, upgrade, progress),
-        "adopt": partial(link.adopt_servers, deployment, cluster, instance, upgrade, progress),
+        "maintenance": partial(link.begin, deployment, upgrade, progress),
+        "convert": partial(link.convert_data, deployment, upgrade, progress),
+        "start": partial(link.start_primary, deployment, upgrade, progress),
+        "copy": partial(link.copy_standbys, deployment, upgrade, progress),
+        "adopt": partial(link.adopt_servers, deployment, upgrade, progress),
     }
     tasks = [] if upgrade.begun else [Task("backup", save_old_version, (directory,))]
     holds = (MAINTENANCE, directory)
     tasks += (Task(name, act, holds, has_control=True, is_measured=True) for name, act in acts.items())
     tasks.append(Task("record", record_version, has_control=True))
-    tasks.append(Task("clean", partial(link.clean, deployment, instance, upgrade, progress)))
+    tasks.append(Task("clean", partial(link.clean, deployment, upgrade, progress)))
     entry, command = UpgradeEntry(instance.name), _format_command(plan.request)
     return Procedure(entry, (cluster.name,), command, tasks, lambda: upgraded, release, measure=measure)

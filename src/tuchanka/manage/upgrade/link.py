@@ -49,15 +49,15 @@ du --summarize --block-size=1 "$0" | cut -f 1
 
 @dataclass(frozen=True, slots=True)
 class Upgrade:
-    """The upgrade of an instance from the major version ``old`` to ``new``, which converts the data on ``node``.
+    """An instance of the ``cluster`` with its ``old`` and its ``new`` major version; ``node`` converts the data.
 
     ``begun``: an earlier command has begun the upgrade.
     """
 
-    instance: str
+    cluster: Cluster
+    old: Instance
+    new: Instance
     node: str
-    old: int
-    new: int
     begun: bool = False
 
 
@@ -68,11 +68,12 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
         InputError: there is no way from this version to that one.
         DeploymentError: the cluster isn't healthy, a node hasn't the new version, or a standby no room for it.
     """
+    new = replace(instance, postgresql=to)
     if begun := read_entry(deployment.path, UpgradeEntry(instance.name)).link:
         if begun.new != to:
             what = f"an upgrade to {begun.new} is in progress"
             raise InputError(what, where=instance.name, hint="complete that upgrade first", code="move-in-progress")
-        return Upgrade(instance.name, begun.node, begun.old, begun.new, begun=True)
+        return Upgrade(cluster, replace(instance, postgresql=begun.old), new, begun.node, begun=True)
     if instance.inherited and boolean(instance.inherited.settings.get("archive_mode", "off")) != "off":
         what = "the new version's WAL files would have the same names in the single server's own archive"
         raise DeploymentError(what, where=instance.name, hint="first replace that archiving with [archive]")
@@ -80,8 +81,8 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
         raise InputError(
             f"already runs PostgreSQL {instance.postgresql}", where=instance.name, hint="name a newer major version"
         )
-    refuse_shared_directories(deployment.topology, replace(instance, postgresql=to))
-    programs = replace(instance, postgresql=to).paths.programs
+    refuse_shared_directories(deployment.topology, new)
+    programs = new.paths.programs
     for node in instance.nodes:
         if (await deployment.machine(node).run(["test", "-x", f"{programs}/pg_upgrade"], check=False)).status != 0:
             package = system_of(deployment.topology).packages.server.format(to)
@@ -89,7 +90,7 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
             hint = f"install {package} there" if deployment.topology.environment.has_mirror else hint
             raise DeploymentError(f"has no PostgreSQL {to}", where=node, hint=hint, code="no-postgresql")
         if not deployment.topology.environment.owns_machines:  # a lab has such data only from a killed upgrade
-            await refuse_data(deployment.machine(node), replace(instance, postgresql=to).paths)
+            await refuse_data(deployment.machine(node), new.paths)
     reconfigurer_of(cluster)
     state = await stack_of(cluster).observe(deployment, cluster)
     primary = state.instance(instance.name).primary
@@ -102,7 +103,7 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
         if node != primary:
             await _check_space(deployment.machine(node), deployment.machine(primary), instance, to)
     await check_dependencies(deployment, instance, primary, to)
-    return Upgrade(instance.name, primary, instance.postgresql, to)
+    return Upgrade(cluster, instance, new, primary)
 
 
 async def check_dependencies(deployment: Deployment, instance: Instance, primary: str, to: int) -> None:
@@ -127,53 +128,37 @@ async def _check_space(standby: Node, primary: Node, instance: Instance, to: int
         raise DeploymentError(what, where=standby.name, hint="free disk space", code="no-space")
 
 
-def get_versions(instance: Instance, upgrade: Upgrade) -> tuple[Instance, Instance]:
-    """Return the instance with its old and with its new major version."""
-    return replace(instance, postgresql=upgrade.old), replace(instance, postgresql=upgrade.new)
-
-
-async def check(
-    deployment: Deployment, cluster: Cluster, instance: Instance, upgrade: Upgrade, progress: Progress
-) -> None:
+async def check(deployment: Deployment, upgrade: Upgrade, progress: Progress) -> None:
     """Have pg_upgrade check the running server against a new data directory, or undo that and raise its refusal."""
-    old, new = get_versions(instance, upgrade)
+    old, new = upgrade.old, upgrade.new
     machine = deployment.machine(upgrade.node)
     with progress.step("check", upgrade.node):
         await pg_upgrade.check_release(machine, old.paths, old.port, new.paths)
         await pg_upgrade.make_work_folder(machine, new.paths)
-        await put_configuration(deployment, cluster, new)
+        # The other files name the old version until the new version is adopted.
+        await put_files(deployment, upgrade.cluster, with_instance(deployment.topology, new), below=new.paths.config)
         try:
             await _make_empty(deployment, machine, old, new)
             await pg_upgrade.check(machine, old.paths, new.paths)
         except BaseException:
-            await take_back(deployment, instance, upgrade)
+            await take_back(deployment, upgrade)
             raise
 
 
-async def find_losses(deployment: Deployment, instance: Instance, upgrade: Upgrade) -> tuple[str, ...]:
-    """Return the names of what the upgrade doesn't bring along."""
-    old, _ = get_versions(instance, upgrade)
-    return await pg_upgrade.lost(deployment.machine(upgrade.node), old.paths, old.port)
-
-
-async def begin(
-    deployment: Deployment, cluster: Cluster, instance: Instance, upgrade: Upgrade, progress: Progress
-) -> None:
+async def begin(deployment: Deployment, upgrade: Upgrade, progress: Progress) -> None:
     """Record that the data is about to be converted, and put the cluster into maintenance mode."""
-    _record_link(deployment, instance, Link(upgrade.node, upgrade.old, upgrade.new))
-    with progress.step("maintenance", cluster.name) as note:
-        await set_maintenance(deployment, cluster, "on", note)
+    _record_link(deployment, upgrade.old, Link(upgrade.node, upgrade.old.postgresql, upgrade.new.postgresql))
+    with progress.step("maintenance", upgrade.cluster.name) as note:
+        await set_maintenance(deployment, upgrade.cluster, "on", note)
 
 
-async def convert_data(
-    deployment: Deployment, cluster: Cluster, instance: Instance, upgrade: Upgrade, progress: Progress
-) -> None:
+async def convert_data(deployment: Deployment, upgrade: Upgrade, progress: Progress) -> None:
     """Stop the old servers and run pg_upgrade, unless an earlier command has linked the data.
 
     Raises:
         DeploymentError: pg_upgrade failed; the old version serves again.
     """
-    old, new = get_versions(instance, upgrade)
+    old, new = upgrade.old, upgrade.new
     machine = deployment.machine(upgrade.node)
     if await find_work(machine, new.paths):
         with progress.step("pg_upgrade", upgrade.node) as note:
@@ -191,33 +176,29 @@ async def convert_data(
         except DeploymentError, DeadlineExceeded:
             if await pg_upgrade.linked(machine, new.paths):
                 raise
-            await take_back(deployment, old, upgrade)
+            await take_back(deployment, upgrade)
             await together(*(_start(deployment.machine(name), old) for name in old.nodes))
-            await set_maintenance(deployment, cluster, "off", lambda _: None)
+            await set_maintenance(deployment, upgrade.cluster, "off", lambda _: None)
             raise
 
 
-async def start_primary(deployment: Deployment, instance: Instance, upgrade: Upgrade, progress: Progress) -> None:
+async def start_primary(deployment: Deployment, upgrade: Upgrade, progress: Progress) -> None:
     """Start the new version on the converted data."""
     with progress.step("start", upgrade.node):
-        await _start(deployment.machine(upgrade.node), get_versions(instance, upgrade)[1])
+        await _start(deployment.machine(upgrade.node), upgrade.new)
 
 
-async def copy_standbys(deployment: Deployment, instance: Instance, upgrade: Upgrade, progress: Progress) -> None:
+async def copy_standbys(deployment: Deployment, upgrade: Upgrade, progress: Progress) -> None:
     """Copy the new version's standbys, while the primary updates its extensions and gathers statistics."""
-    _, new = get_versions(instance, upgrade)
-    standbys = [deployment.machine(name) for name in instance.nodes if name != upgrade.node]
-    copies = (_copy(deployment, standby, new, upgrade.node, progress) for standby in standbys)
-    await together(_analyze(deployment.machine(upgrade.node), new, progress), *copies)
+    standbys = [deployment.machine(name) for name in upgrade.new.nodes if name != upgrade.node]
+    copies = (_copy(deployment, standby, upgrade.new, upgrade.node, progress) for standby in standbys)
+    await together(_analyze(deployment.machine(upgrade.node), upgrade.new, progress), *copies)
 
 
-async def adopt_servers(
-    deployment: Deployment, cluster: Cluster, instance: Instance, upgrade: Upgrade, progress: Progress
-) -> None:
+async def adopt_servers(deployment: Deployment, upgrade: Upgrade, progress: Progress) -> None:
     """Make the stack manage the new version's servers, and end the maintenance mode."""
-    _, new = get_versions(instance, upgrade)
-    with progress.step("adopt", cluster.name) as note:
-        await adopt(deployment, cluster, new, note)
+    with progress.step("adopt", upgrade.cluster.name) as note:
+        await adopt(deployment, upgrade.cluster, upgrade.new, note)
 
 
 async def _make_empty(deployment: Deployment, machine: Node, old: Instance, new: Instance) -> None:
@@ -227,24 +208,18 @@ async def _make_empty(deployment: Deployment, machine: Node, old: Instance, new:
     await take_system_settings(machine, old.paths, new.paths)
 
 
-async def put_configuration(deployment: Deployment, cluster: Cluster, new: Instance) -> None:
-    """Put the new version's configuration on the nodes; the other files name the old version until it is adopted."""
-    await put_files(deployment, cluster, with_instance(deployment.topology, new), below=new.paths.config)
-
-
-async def forget(deployment: Deployment, instance: Instance, upgrade: Upgrade) -> None:
+async def forget(deployment: Deployment, upgrade: Upgrade) -> None:
     """Remove the new version's data, configuration and pg_upgrade reports that a successful ``check`` has left."""
-    await take_back(deployment, instance, upgrade)
-    _, new = get_versions(instance, upgrade)
-    await storage.remove(deployment.machine(upgrade.node), pg_upgrade.work_folder(new.paths))
+    await take_back(deployment, upgrade)
+    await storage.remove(deployment.machine(upgrade.node), pg_upgrade.work_folder(upgrade.new.paths))
 
 
-async def take_back(deployment: Deployment, instance: Instance, upgrade: Upgrade) -> None:
+async def take_back(deployment: Deployment, upgrade: Upgrade) -> None:
     """Remove the new version's data and configuration, but keep pg_upgrade's reports; the old data stays usable."""
-    old, new = get_versions(instance, upgrade)
+    old, new = upgrade.old, upgrade.new
     await pg_upgrade.take_back(deployment.machine(upgrade.node), old.paths, new.paths)
-    await together(*(storage.remove_config(deployment.machine(name), new.paths) for name in instance.nodes))
-    _record_link(deployment, instance, None)
+    await together(*(storage.remove_config(deployment.machine(name), new.paths) for name in new.nodes))
+    _record_link(deployment, old, None)
 
 
 async def _stop(machine: Node, instance: Instance) -> None:
@@ -280,13 +255,13 @@ async def _analyze(machine: Node, new: Instance, progress: Progress) -> None:
             await run_long(machine, command, user="postgres", port=new.port, what="ANALYZE")
 
 
-async def clean(deployment: Deployment, instance: Instance, upgrade: Upgrade, progress: Progress) -> None:
+async def clean(deployment: Deployment, upgrade: Upgrade, progress: Progress) -> None:
     """Remove the old version's data and configuration, and what pg_upgrade has left."""
-    old, new = get_versions(instance, upgrade)
-    with progress.step("clean", instance.name):
+    old, new = upgrade.old, upgrade.new
+    with progress.step("clean", old.name):
         gone = (*old.paths.storage, pg_upgrade.work_folder(new.paths))
-        await together(*(storage.remove(deployment.machine(name), *gone) for name in instance.nodes))
-        await together(*(storage.remove_config(deployment.machine(name), old.paths) for name in instance.nodes))
+        await together(*(storage.remove(deployment.machine(name), *gone) for name in old.nodes))
+        await together(*(storage.remove_config(deployment.machine(name), old.paths) for name in old.nodes))
 
 
 def is_begun(deployment: Deployment, instance: Instance) -> bool:

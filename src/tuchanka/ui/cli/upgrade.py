@@ -77,7 +77,7 @@ def _by_link(
     began = time.monotonic()
     with TerminalProgress() as progress:
         plan = run(upgrading.plan_link(deployment, request, progress))
-    name, old, to = request.instance.name, plan.upgrade.old, request.to
+    name, old, to = request.instance.name, plan.upgrade.old.postgresql, request.to
     if plan.lost and not settings(context).json:
         show(f"pg_upgrade doesn't migrate from {old}: {', '.join(plan.lost)}")
     if dry_run:
