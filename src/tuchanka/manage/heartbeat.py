@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import pickle
 import signal
 import sys
 import uuid
@@ -13,7 +14,7 @@ from tuchanka.base.errors import HostError
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.measure.events.history import from_json
 from tuchanka.measure.events.kinds import Event
-from tuchanka.measure.heartbeat.config import Config, InstanceConfig, Probe, Reader, to_json
+from tuchanka.measure.heartbeat.config import Config, InstanceConfig, Probe, Reader
 from tuchanka.postgres.proxy_access import find_own_endpoint
 from tuchanka.services.heartbeat import PASSWORD
 from tuchanka.topology.instance import Instance
@@ -29,7 +30,7 @@ LINE_BYTES = 1 << 20
 async def running(
     deployment: Deployment,
     module: str,
-    config: str,
+    config: object,
     sink: Callable[[Event], None],
     *,
     what: str,
@@ -37,7 +38,7 @@ async def running(
 ) -> AsyncIterator[asyncio.Task[None]]:
     """Keep ``python -m MODULE`` running inside the block; ``sink`` gets every event. It is waited for at the exit.
 
-    ``config`` is the line that it is told, ``what`` its name in an error, ``end_s`` how long its end may take. The
+    ``config`` is the argument of its work, ``what`` its name in an error, ``end_s`` how long its end may take. The
     task given is done when the process has ended by itself (its duration is over, or it failed).
 
     Raises:
@@ -62,7 +63,7 @@ async def running(
     try:
         with contextlib.suppress(ConnectionError):  # it has ended already: its status and words say why
             stdin = _stream(process.stdin)
-            stdin.write(config.encode() + b"\n")
+            stdin.write(pickle.dumps(config))
             await stdin.drain()
         yield reading
     finally:
@@ -168,8 +169,8 @@ async def recording(
             instances.append(
                 replace(instance, port=port, proxy_port=proxy_port, primary=primary, readers=readers, probes=probes)
             )
-        told = to_json(replace(config, instances=tuple(instances)))
+        reachable = replace(config, instances=tuple(instances))
         async with running(
-            deployment, "tuchanka.measure.heartbeat", told, sink, what="the heartbeat's recorder"
+            deployment, "tuchanka.measure.heartbeat", reachable, sink, what="the heartbeat's recorder"
         ) as process:
             yield process

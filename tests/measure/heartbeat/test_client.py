@@ -14,8 +14,8 @@ from tuchanka.measure.heartbeat.config import Config
 
 CONFIG = Config(run="r", instances=())
 # One takes its config and ends by itself, the other waits for the end of its input.
-BY_ITSELF = "import sys; sys.stdin.readline(); sys.exit({status})"
-WHEN_TOLD = "import sys; sys.stdin.read()"
+BY_ITSELF = "import sys; sys.stdin.buffer.read(1); sys.exit({status})"
+WHEN_TOLD = "import sys; sys.stdin.buffer.read()"
 
 
 def lab(program: str) -> Any:

@@ -3,13 +3,14 @@
 What it does next is done when its own events say that it has come so far: on a busy machine that takes longer.
 """
 
-import json
 import os
+import pickle
 import signal
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
 
@@ -19,7 +20,7 @@ from tests.measure.heartbeat.server import PASSWORD, USER, Server, binaries, cre
 from tests.patience import HANGS_S, until
 from tuchanka.measure.events.history import read_history
 from tuchanka.measure.events.kinds import Clock, Event, Read, RecorderLate, RoleProbe, Streaming, Write
-from tuchanka.measure.heartbeat.config import Config, InstanceConfig, Probe, Reader, to_json
+from tuchanka.measure.heartbeat.config import Config, InstanceConfig, Probe, Reader
 
 PROGRAMS = binaries()
 pytestmark = [
@@ -30,7 +31,7 @@ pytestmark = [
 ]
 DEADLINE_S = 1.0
 PATIENT_S = 60.0
-"""The longest deadline that a beat may have, for a server that answers."""
+"""The deadline of a beat for a server that answers."""
 # Waits until a beat waits for the lock, and ends the backends of all that do.
 END_A_WAITING_BEAT = """
 DO $$
@@ -70,7 +71,7 @@ class Recorder:
                 stderr=subprocess.PIPE,
             )
         assert self.process.stdin is not None
-        self.process.stdin.write(to_json(config).encode() + b"\n")
+        self.process.stdin.write(pickle.dumps(config))
         self.process.stdin.flush()
 
     def events(self) -> list[Event]:
@@ -338,7 +339,7 @@ def test_a_broken_pipe_ends_it(server: Server) -> None:
         assert process.stdin is not None
         assert process.stdout is not None
         assert process.stderr is not None
-        process.stdin.write(to_json(config(server, "pipe")).encode() + b"\n")
+        process.stdin.write(pickle.dumps(config(server, "pipe")))
         process.stdin.flush()
         assert process.stdout.readline()
         process.stdout.close()
@@ -355,9 +356,8 @@ def test_a_reader_that_pauses_does_not_stop_the_beats(server: Server) -> None:
         os.close(write_end)
         with process:
             assert process.stdin is not None
-            line = json.loads(to_json(config(server, "paused", 2.5)))
-            line["rate"] = 100.0  # fills the pipe in less than two seconds
-            process.stdin.write(json.dumps(line).encode() + b"\n")
+            fast = replace(config(server, "paused", 2.5), rate=100.0)  # fills the pipe in less than two seconds
+            process.stdin.write(pickle.dumps(fast))
             process.stdin.flush()
             time.sleep(2.2)
             lines = reader.read().decode().splitlines(keepends=True)

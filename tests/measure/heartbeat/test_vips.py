@@ -1,6 +1,7 @@
 """Who holds the VIPs, on a real bridge: machines are network namespaces with an address or two."""
 
 import os
+import pickle
 import signal
 import subprocess
 import sys
@@ -12,7 +13,7 @@ import pytest
 from tests.patience import HANGS_S
 from tuchanka.measure.events.history import read_history
 from tuchanka.measure.events.kinds import Event, VipAnnounced, VipHolders
-from tuchanka.measure.heartbeat.config import Config, InstanceConfig, Probe, Reader, to_json
+from tuchanka.measure.heartbeat.config import Config, InstanceConfig, Probe, Reader
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces are root's")]
 LAB = f"vips-{os.getpid()}"
@@ -67,7 +68,7 @@ def record(namespace: str, *, enter: bool = True) -> list[Event]:
         inside, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
     ) as process:
         assert process.stdin is not None
-        process.stdin.write(to_json(config) + "\n")
+        process.stdin.buffer.write(pickle.dumps(config))
         process.stdin.flush()
         assert process.stdout is not None
         assert process.stderr is not None

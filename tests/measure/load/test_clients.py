@@ -1,6 +1,7 @@
 """The load's process against a real PostgreSQL that is restarted meanwhile."""
 
 import json
+import pickle
 import subprocess
 import sys
 import time
@@ -13,7 +14,7 @@ from tests.measure.heartbeat.server import PASSWORD, USER, Server, binaries, cre
 from tests.patience import HANGS_S, until
 from tuchanka.measure.events.history import read_history
 from tuchanka.measure.events.kinds import LoadServed
-from tuchanka.measure.load.config import Config, Load, to_json
+from tuchanka.measure.load.config import Config, Load
 from tuchanka.measure.load.schema import DATABASE, DROP, FOUND, create, tables
 from tuchanka.measure.ranges import numbers_in
 
@@ -58,7 +59,7 @@ def test_every_acknowledged_transaction_is_there_after_a_crash(server: Server, t
         )
     try:
         assert process.stdin is not None
-        process.stdin.write(f"{to_json(config)}\n".encode())
+        process.stdin.write(pickle.dumps(config))
         process.stdin.flush()
         wait_for(out, lambda found: any(one.acknowledged for one in found))
         server.crash()

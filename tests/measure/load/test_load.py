@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from tests.refusals import raises_code
 from tuchanka.base.errors import InputError
 from tuchanka.measure.load.clients import Tally
-from tuchanka.measure.load.config import CLIENTS, MOST_CLIENTS, MOST_RATE, Config, Load, from_json, to_json
+from tuchanka.measure.load.config import CLIENTS, MOST_CLIENTS, MOST_RATE, Config, Load
 from tuchanka.measure.ranges import numbers_in, to_ranges
 
 CONFIG = Config(Load(200, 8), "krogan2", "192.168.89.103", 5432, "heartbeat", "hush-4711")
@@ -28,12 +28,8 @@ def test_what_is_no_load_is_refused(text: str) -> None:
         Load.of(text)
 
 
-def test_the_config_travels_and_hides_the_password() -> None:
-    assert from_json(to_json(CONFIG)) == CONFIG
+def test_the_config_hides_the_password() -> None:
     assert "hush" not in repr(CONFIG)
-    with pytest.raises(InputError, match="not a config") as refused:
-        from_json(to_json(CONFIG).replace("port", "part"))
-    assert "hush" not in str(refused.value)
 
 
 def test_what_was_due_while_a_client_waited_has_waited_too() -> None:

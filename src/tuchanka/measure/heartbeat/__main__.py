@@ -1,9 +1,6 @@
 """``python -m tuchanka.measure.heartbeat``: the recorder as a process of its own, in the lab's network."""
 
-import sys
-
 from tuchanka.base.priority import raise_priority
-from tuchanka.measure.heartbeat.config import from_json
 from tuchanka.measure.heartbeat.recorder import record
 from tuchanka.measure.heartbeat.serve import serve
 
@@ -12,4 +9,4 @@ NICE = -15
 
 if __name__ == "__main__":
     raise_priority(NICE)
-    sys.exit(serve("heartbeat", from_json, record))
+    serve(record)

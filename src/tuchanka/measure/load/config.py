@@ -1,8 +1,7 @@
-"""A load as it is asked for, and what its process is told: a line of JSON, the only way that the password travels."""
+"""A load as it is asked for, and the configuration of its process."""
 
-import json
 import re
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from typing import Self
 
 from tuchanka.base.errors import InputError
@@ -68,9 +67,6 @@ class Load:
             raise InputError(what, where="--load", hint=hint, code="invalid-load")
 
 
-# --- What the load's process is told: one line of JSON on its standard input, the only way that the password travels
-
-
 @dataclass(frozen=True, slots=True)
 class Config:
     """Where the transactions go, and how many. ``deadline_s`` covers connect and statement of one."""
@@ -84,21 +80,3 @@ class Config:
     deadline_s: float = 1.0
     attributes: str = "any"
     is_pooled: bool = False
-
-
-def to_json(config: Config) -> str:
-    """Return the config as one line of JSON, without the line's end. It holds the password."""
-    return json.dumps(asdict(config) | {"load": str(config.load)}, separators=(",", ":"))
-
-
-def from_json(line: str) -> Config:
-    """Read the config line.
-
-    Raises:
-        InputError: it is no config. The message never shows the line, which may hold a password.
-    """
-    try:
-        values = json.loads(line)
-        return Config(load=Load.of(values.pop("load")), **values)
-    except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise InputError("not a config of the load", where="standard input") from error

@@ -1,10 +1,8 @@
 """``python -m tuchanka.measure.transactions``: the work as a process of its own, in the lab's network."""
 
 import asyncio
-import sys
 import uuid
 from collections.abc import Callable
-from pathlib import Path
 
 from tuchanka.measure.client.target import Target
 from tuchanka.measure.events.kinds import Event
@@ -13,8 +11,7 @@ from tuchanka.measure.session import owner
 from tuchanka.measure.session.guest import LOCAL
 from tuchanka.measure.transactions.beside import Beside, ask
 from tuchanka.measure.transactions.clients import Work
-from tuchanka.measure.transactions.config import Config, from_json
-from tuchanka.measure.transactions.work import Wanted
+from tuchanka.measure.transactions.config import Config
 
 SCHEMA = "tuchanka_workload"
 REMOVE = f"{LOCAL}DROP SCHEMA IF EXISTS {SCHEMA} CASCADE"
@@ -24,8 +21,8 @@ async def work(config: Config, emit: Callable[[Event], None], stop: asyncio.Even
     """Work until ``stop`` is set, then judge, and take everything away."""
     target, run = Target.of(config.target), uuid.uuid4().hex[:8]
     await ask(target, f"{REMOVE}; CREATE SCHEMA {SCHEMA}")  # a trial that was killed has left its tables
-    todo = Work(Wanted.of(config.work), target, tuple(map(Target.of, config.reads)))
-    beside = Beside(todo, Path(config.path), SCHEMA, run, owner.told(run))
+    todo = Work(config.work, target, tuple(map(Target.of, config.reads)))
+    beside = Beside(todo, config.path, SCHEMA, run, owner.told(run))
     try:
         await beside.begin()
         await stop.wait()
@@ -37,4 +34,4 @@ async def work(config: Config, emit: Callable[[Event], None], stop: asyncio.Even
 
 
 if __name__ == "__main__":
-    sys.exit(serve("workload", from_json, work))
+    serve(work)

@@ -14,7 +14,7 @@ from tuchanka.manage.operations.outage import query_ranges
 from tuchanka.measure.events.habits import HabitsChosen
 from tuchanka.measure.events.kinds import Event, LoadCounted
 from tuchanka.measure.load import schema
-from tuchanka.measure.load.config import Config, Load, to_json
+from tuchanka.measure.load.config import Config, Load
 from tuchanka.measure.load.habits import HABITS, Conditions, Mix, choose_table_bytes, explain_left_out
 from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.proxy_access import find_own_endpoint
@@ -157,7 +157,7 @@ async def loaded(
                 stack.push_async_callback(runner.close)
                 await runner.set_up(primary)
                 await runner.start_consumers()
-        async with running(deployment, "tuchanka.measure.load", to_json(config), add, what="the load"):
+        async with running(deployment, "tuchanka.measure.load", config, add, what="the load"):
             if not habits:  # the habits' own time before the fault is at least as long
                 with progress.step("load", f"{load.rate} a second"):
                     await asyncio.sleep(BEFORE_S)

@@ -9,7 +9,7 @@ from tuchanka.base.waiting import truth, wait_until
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.manage.heartbeat import running
 from tuchanka.measure.transactions.beside import files
-from tuchanka.measure.transactions.config import Config, to_json
+from tuchanka.measure.transactions.config import Config
 from tuchanka.measure.transactions.work import Wanted
 from tuchanka.postgres.proxy_access import find_own_endpoint
 from tuchanka.services.heartbeat import PASSWORD
@@ -63,7 +63,7 @@ async def transacting(
     if endpoint.is_pooled:  # the workload's sessions keep their isolation level
         endpoint = list_nodes(deployment.topology, instance)
     primary = conninfo(",".join(endpoint.addresses), endpoint.port, target_session_attrs=endpoint.attributes)
-    config = to_json(Config(primary, reads, str(wanted), str(path), trial, instance.name, keeps_all))
+    config = Config(primary, reads, wanted, path, trial, instance.name, keeps_all)
     async with running(
         deployment, "tuchanka.measure.transactions", config, history.add, what="the workload", end_s=JUDGE_S
     ) as process:
