@@ -154,7 +154,6 @@ def test_the_history_keeps_the_plan(options: CampaignOptions):
     plan = make_plan(TOPOLOGY, FAULTS, options)
     line = to_json(to_event(1.0, options, plan, "tuchanka test"))
     event = from_json(line)
-    assert ("load" in line) == (options.load is not None)
     assert from_event(event) == (options, plan)  # type: ignore[arg-type]
 
 

@@ -88,14 +88,6 @@ class CampaignPlanned(Event):
     load: str = ""
     workload: str = ""
 
-    def values(self) -> dict[str, Any]:
-        """Return the event's fields for JSON, without ``load`` and ``workload`` if they are empty."""
-        values = Event.values(self)
-        for name in ("load", "workload"):
-            if not values[name]:
-                del values[name]
-        return values
-
 
 @dataclass(frozen=True, slots=True)
 class TrialStarted(Event):
@@ -381,14 +373,8 @@ class Audited(Event):
     power_log: bool = False
 
     def values(self) -> dict[str, Any]:
-        """Return the event's fields for JSON, without ``power_log`` if it is false."""
-        return {
-            "t": self.t,
-            "trial": self.trial,
-            "node": self.node,
-            "found": self.found.encoded(),
-            "before": self.before.encoded(),
-        } | ({"power_log": True} if self.power_log else {})
+        """Return the event's values as JSON holds them, without the facts that are unknown."""
+        return Event.values(self) | {"found": self.found.encoded(), "before": self.before.encoded()}
 
 
 @dataclass(frozen=True, slots=True)
