@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from tuchanka.measure.client.beat import Tick
 from tuchanka.measure.events.kinds import Event, RecorderLate
-from tuchanka.measure.session import words
+from tuchanka.measure.session.words import brief, stamp
 
 # Pauses of our own are told from here on, all of so many seconds together.
 LATE_S, PAUSE_S, PAUSES_S = 0.1, 1.0, 10.0
@@ -32,7 +32,7 @@ class Pauses:
         if self._slept is None:
             self._slept = slept
         if slept - self._slept > PAUSE_S:
-            self._say(words.slept(slept - self._slept))
+            self._say(stamp(f"this computer slept for {brief(slept - self._slept)}: that period was not measured"))
             self._keep(RecorderLate(tick.now, "sleep", tick.due))
             self._wake()
             self.waking_until = tick.now + WAKING_S
@@ -40,6 +40,7 @@ class Pauses:
             self._keep(RecorderLate(tick.now, "tick", tick.due))
             self._busy_s += tick.now - tick.due
         if self._busy_s >= PAUSE_S and tick.now - self._paused_at > PAUSES_S:
-            self._say(words.paused(self._busy_s))
+            busy = f"this computer was too busy for {brief(self._busy_s)}"
+            self._say(stamp(f"{busy}: the figures may be wrong by that amount"))
             self._busy_s, self._paused_at = 0.0, tick.now
         self._slept = slept

@@ -5,15 +5,15 @@ import contextlib
 import os
 import signal
 import tempfile
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
-from typing import Any
+import time
+from collections.abc import Awaitable, Callable, Iterator
 
 from tuchanka.base.errors import DeadlineExceeded, HostError, TuchankaError
 from tuchanka.base.waiting import truth, wait_until, within
 from tuchanka.measure.application.attempts import START_S
 from tuchanka.measure.application.waiting import RECOVERY_S, wait_for_recovery, wait_for_start
 from tuchanka.measure.session import words
-from tuchanka.measure.session.session import Session
+from tuchanka.measure.session.session import Session, run_until
 
 COMMAND_S = 600.0
 SERVICE_S = 600.0
@@ -42,31 +42,20 @@ class Rounds:
     async def run(self) -> None:
         """Do the rounds, end them when the user asks for that, and take back what was done."""
         try:
-            await self._until(self._rounds(), self.enough, self.session.stop)
+            await run_until(self._rounds(), self.enough, self.session.stop)
         finally:
             if self.owed:
                 await self.take_back()
-                await self._until(self._whole_again(), self.session.stop)
+                await run_until(self._whole_again(), self.session.stop)
             self.session.stop.set()
-
-    async def _until(self, work: Coroutine[Any, Any, None], *ends: asyncio.Event) -> None:
-        """Do some work until it is done, or one of these is set."""
-        task = asyncio.create_task(work)
-        others = [asyncio.create_task(one.wait()) for one in ends]
-        await asyncio.wait({task, *others}, return_when=asyncio.FIRST_COMPLETED)
-        for one in (task, *others):
-            one.cancel()
-        (result, *_) = await asyncio.gather(task, *others, return_exceptions=True)
-        if isinstance(result, Exception):
-            raise result
 
     async def _whole_again(self) -> None:
         """See what ``--heal`` came to."""
         if not self.owed:
-            self.session.trials.healed(_now())
+            self.session.trials.healed(time.monotonic())
         with contextlib.suppress(TuchankaError):  # that writes are away stands in the report
             await self.wait_until_steady("after --heal")
-            self.session.trials.stable(_now())
+            self.session.trials.stable(time.monotonic())
 
     async def take_back(self) -> None:
         """Run ``--heal`` if that is owed, and remember why it failed."""
@@ -75,14 +64,14 @@ class Rounds:
                 await self._heal()
             except TuchankaError as error:
                 self.unhealed = str(error)
-                self.session.screen.say(words.not_healed(self.unhealed))
+                self.session.screen.say(words.stamp(f"--heal failed, and is tried again at the end: {error}"))
             else:
                 self.unhealed = ""
 
     async def _heal(self) -> None:
         """Run ``--heal``, or wait for it where it runs. It goes on when who waits for it doesn't."""
         if self._healing is None or self._healing.done():
-            self.session.screen.say(words.heals(words.command_name(self.options.heal)))
+            self.session.screen.say(words.stamp(f"--heal: {words.command_name(self.options.heal)}"))
             self._healing = asyncio.create_task(_do(self.options.heal))
         await asyncio.shield(self._healing)
         self.owed = False
@@ -109,19 +98,19 @@ class Rounds:
             with self._announce("the application's first successes", START_S, self._describe_application):
                 await wait_for_start(session.application, options.stable_s)
         roles = sorted(session.servers.roles.values())
-        session.screen.say(words.round_begins(number, options.rounds, name))
-        began = _now()
+        session.screen.say(words.stamp(f"round {number} of {options.rounds}: {name}"))
+        began = time.monotonic()
         session.trials.hit(began, session.primary, name)
         self.owed = bool(options.heal)
         await self._execute(options.command)
         await self._wait_for_effect(began)
-        calm_since = _now()
+        calm_since = time.monotonic()
         await self.wait_until_steady("after the command")
-        session.trials.stable(_now())
+        session.trials.stable(time.monotonic())
         recovered = await self._wait_for_application()
         if self.owed:
             await self._heal()
-            calm_since = _now()
+            calm_since = time.monotonic()
             session.trials.healed(calm_since)
         await self.wait_until_steady("at the end of the round", since=calm_since, roles_before=roles)
         return recovered and await self._wait_for_application()
@@ -158,7 +147,7 @@ class Rounds:
         with self._announce("the application", limit_s, self._describe_application):
             if await wait_for_recovery(session.application, limit_s, options.stable_s):
                 return True
-        session.trials.application_timed_out(_now())
+        session.trials.application_timed_out(time.monotonic())
         return False
 
     def _describe_application(self) -> str:
@@ -171,11 +160,14 @@ class Rounds:
 
         With ``roles_before``, also wait until the nodes have these roles again, or are one primary and its standbys.
         """
-        session, begin = self.session, _now() if since is None else since
+        session, begin = self.session, time.monotonic() if since is None else since
         hint = "pass '--heal COMMAND' to undo the command's effect" if roles_before and not self.options.heal else ""
 
         def lacks() -> str:
-            if session.outages.since is not None or _now() - max(begin, session.failed_at) < self.options.stable_s:
+            if (
+                session.outages.since is not None
+                or time.monotonic() - max(begin, session.failed_at) < self.options.stable_s
+            ):
                 return "writes fail"
             if session.stale():
                 return f"reads through {', '.join(session.stale())} are stale or fail"
@@ -234,7 +226,3 @@ async def _do(command: str) -> None:
             output.seek(0)
             last = output.read().decode(errors="replace").strip().rpartition("\n")[2]
             raise HostError(f"ended with status {status}: {last}", where=name)
-
-
-def _now() -> float:
-    return asyncio.get_running_loop().time()

@@ -5,7 +5,8 @@ from dataclasses import dataclass, field
 from tuchanka.measure.client.connection import Connection
 from tuchanka.measure.client.identity import About
 from tuchanka.measure.events.kinds import RoleProbe
-from tuchanka.measure.session import words
+
+WAITS = {"SyncRep": "for a synchronous standby: see synchronous_standby_names and pg_stat_replication"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -14,6 +15,9 @@ class Server:
 
     name: str
     timeline: int | None
+
+    def __str__(self) -> str:
+        return f"{self.name} ({self.timeline})" if self.timeline else self.name
 
 
 @dataclass
@@ -61,7 +65,11 @@ class Servers:
         waited_for, self.waits_for = self.waits_for, ""
         refused_at, error = self._refusal
         if waited_for:
-            return [words.let_wait(waited_for)]
+            return [
+                f"  the server received the commits, which then waited {WAITS.get(waited_for, f'({waited_for})')}"
+            ]
         if refused_at >= began:
-            return [words.said_no(error)]
-        return [words.way_failed(primary)] if self._primary_since.get(primary, began) < began else []
+            return [f"  the server refused the writes: {error}"]
+        if self._primary_since.get(primary, began) < began:
+            return [f"  {primary} answered as primary throughout: the network path failed, not the server"]
+        return []

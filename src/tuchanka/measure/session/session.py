@@ -153,7 +153,7 @@ class Session:
     def _served(self, server: str) -> None:
         """Note which server committed a write; on a change, schedule a report in case no outage reports it."""
         if server != self._writes_to:
-            self._writes_to, self.disturbed_at = server, _now()
+            self._writes_to, self.disturbed_at = server, time.monotonic()
             if self._told:
                 self._begin(self._tell_change(server))
 
@@ -163,9 +163,11 @@ class Session:
         async with self._telling:
             if self._told != server == self._writes_to and self.outages.since is None:
                 before = self.servers.known.get(self._told)
-                self.trials.hit(_now(), self.servers.name(self._told, self.options.name))
+                self.trials.hit(time.monotonic(), self.servers.name(self._told, self.options.name))
                 lost, after = await self.count(), await self._who()
-                self.screen.say(words.changed(lost, before, after))
+                loss = "unknown loss" if lost is None else f"{lost:,} lost"
+                change = words.moved(before, after)
+                self.screen.say(words.stamp(f"another primary, and no write failed: {loss}, {change}"))
 
     # The course.
 
@@ -173,8 +175,9 @@ class Session:
         """Send test writes and reads until the duration is over or ``stop`` is set; ``about``: the first primary."""
         rate = self.options.rate if self.options.read_only else await self.visit.warm_up(self.options.rate)
         if rate < self.options.rate:
-            self.screen.say(words.slower(rate, self.visit.answers_in_s))
-        now = _now()
+            duration = words.brief(self.visit.answers_in_s)
+            self.screen.say(f"a write takes {duration}, so the rate is {rate:.1f} per second")
+        now = time.monotonic()
         self._writes_to = self._told = about.server
         self._keep(Clock(now, time.time()))
         self._keep(_run_started(self.options, about))
@@ -230,9 +233,9 @@ class Session:
             self.disturbed_at = attempt.t
             if outage is None:
                 self._application_failed_at = attempt.due
-                self.screen.say(words.application_fails(attempt))
+                self.screen.say(words.stamp(f"the application fails: {attempt.error}", attempt.due))
         elif not started:
-            self.screen.say(words.application_started(attempt))
+            self.screen.say(words.stamp("the application succeeded for the first time", attempt.t))
         elif outage and watch.current is None:
             self.screen.say(words.application_back(watch.outages[-1]))
 
@@ -267,7 +270,7 @@ class Session:
         if self.servers.roles.get(probe.node) != probe.role:
             self.disturbed_at = probe.t
         if primaries := self.servers.note_role(probe):
-            self.screen.say(words.two_primaries(primaries))
+            self.screen.say(words.stamp(f"TWO PRIMARIES: {' and '.join(primaries)} accept writes"))
 
     def _take(self, write: Write) -> None:
         """Record a test write's outcome, and schedule the report of each outage that it ends."""
@@ -330,7 +333,7 @@ class Session:
         stored = await self.visit.count(COUNT_S)
         if stored is None:
             return None
-        self.trials.counted(_now(), up_to, stored)
+        self.trials.counted(time.monotonic(), up_to, stored)
         return self.commits.compare(stored, up_to)
 
     def judged(self, found: TransactionsJudged | None) -> None:
@@ -342,7 +345,7 @@ class Session:
 
     async def finish(self) -> bool:
         """Count the stored writes a last time, remove the test table, and return whether nothing is left behind."""
-        now, up_to, since = _now(), self.commits.up_to, self.outages.since
+        now, up_to, since = time.monotonic(), self.commits.up_to, self.outages.since
         if since is not None:
             self.trials.hit(since, self.primary)
         self._note_application_outage()
@@ -352,14 +355,14 @@ class Session:
             return True
         if since is not None:
             self.screen.say(words.away_at_the_end(now - since, self.servers.waits_for, AWAY_COUNT_S))
-        stored = await _unless(self.hurry, self.visit.count(COUNT_S if since is None else AWAY_COUNT_S))
+        stored = await run_until(self.visit.count(COUNT_S if since is None else AWAY_COUNT_S), self.hurry)
         if stored is not None:
             self.commits.compare(stored, up_to)
         self.trials.end(now, self.problem)
         if stored is not None:
-            self.trials.last_count(_now(), up_to, stored)
-        self._keep(Clock(_now(), time.time()))
-        is_removed = await _unless(self.hurry, self.visit.leave(COUNT_S if stored is not None else DEADLINE_S))
+            self.trials.last_count(time.monotonic(), up_to, stored)
+        self._keep(Clock(time.monotonic(), time.time()))
+        is_removed = await run_until(self.visit.leave(COUNT_S if stored is not None else DEADLINE_S), self.hurry)
         is_removed = is_removed or await self.visit.leave(HURRIED_S)
         await self.visit.close()
         self.counted = stored is not None
@@ -369,9 +372,9 @@ class Session:
 
     async def _look_after(self) -> None:
         """Each second, show the status; also record the clock, compact the test table, and end recovered trials."""
-        clock = fold = _now()
-        while not await stopped_before(_now() + 1.0, self.stop):
-            now = _now()
+        clock = fold = time.monotonic()
+        while not await stopped_before(time.monotonic() + 1.0, self.stop):
+            now = time.monotonic()
             application = self.application if self.options.application else None
             self.screen.show(words.status(self.commits, self.outages.since, now, application))
             if now - clock >= CLOCK_EVERY_S:
@@ -402,7 +405,7 @@ class Session:
 
     def next_trial(self) -> None:
         """End the trial, and begin the next at the same moment: a beat that isn't answered yet belongs to that."""
-        now = self.outages.known_until(_now())
+        now = self.outages.known_until(time.monotonic())
         self.trials.end(now)
         self.trials.begin(now, self.primary)
 
@@ -434,21 +437,20 @@ def _streams(options: MeasureOptions, visit: Visit, servers: Servers) -> list[St
     return [writer, *readers, *asked_nodes]
 
 
-async def _unless[T](hurried: asyncio.Event, work: Coroutine[Any, Any, T]) -> T | None:
-    """Return the result of ``work``, or cancel it and return None as soon as ``hurried`` is set."""
-    task, hurry = asyncio.create_task(work), asyncio.create_task(hurried.wait())
-    await asyncio.wait({task, hurry}, return_when=asyncio.FIRST_COMPLETED)
-    hurry.cancel()
-    if task.done():
-        return task.result()
-    task.cancel()
-    await asyncio.gather(task, return_exceptions=True)
-    return None
+async def run_until[T](work: Coroutine[Any, Any, T], *ends: asyncio.Event) -> T | None:
+    """Return the result of ``work``, or cancel it and return None as soon as any of the ``ends`` is set."""
+    task = asyncio.create_task(work)
+    waits = [asyncio.create_task(end.wait()) for end in ends]
+    await asyncio.wait({task, *waits}, return_when=asyncio.FIRST_COMPLETED)
+    for pending in (task, *waits):
+        pending.cancel()
+    await asyncio.gather(task, *waits, return_exceptions=True)
+    return None if task.cancelled() else task.result()
 
 
 def _run_started(options: MeasureOptions, about: About) -> RunStarted:
     return RunStarted(
-        _now(),
+        time.monotonic(),
         lab=options.name,
         profile="",
         provider="",
@@ -462,7 +464,3 @@ def _run_started(options: MeasureOptions, about: About) -> RunStarted:
         memory_bytes=os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") if PAGES else 0,
         command=options.again,
     )
-
-
-def _now() -> float:
-    return asyncio.get_running_loop().time()

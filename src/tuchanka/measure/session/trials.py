@@ -30,7 +30,7 @@ class Trials:
     """Splits the time into trials without a gap, so that each beat belongs to one: an outage ends a trial.
 
     ``fault`` is what an outage is called, empty if the user gave no name. With ``may_lose``, a lost commit fails a
-    trial only if the loss exceeds the RPO.
+    trial only if the loss exceeds the RPO. ``number``, ``began`` and ``is_hit`` describe the current trial.
     """
 
     name: str
@@ -41,64 +41,49 @@ class Trials:
     writes: bool = True
     may_lose: bool = False
     ended: list[int] = field(default_factory=list)
-    _number: int = 0
-    _began: float = 0.0
+    number: int = 0
+    began: float = 0.0
     _target: str = ""
     _called: str = WATCHED
-    _hit: bool = False
+    is_hit: bool = False
 
     def begin(self, t: float, target: str) -> None:
         """Begin the next trial; ``target`` is the primary."""
-        self._number, self._began, self._target, self._hit = self._number + 1, t, target, False
+        self.number, self.began, self._target, self.is_hit = self.number + 1, t, target, False
         self._start(WATCHED)
 
     def hit(self, t: float, target: str, fault: str = "") -> None:
         """Note that something happened at ``t`` that this trial is about; only the first time counts."""
-        if not self._hit:
-            self._hit, self._target = True, target
+        if not self.is_hit:
+            self.is_hit, self._target = True, target
             name = fault or self.fault or OUTAGE
             self._called = name
             self._start(name)
-            self.keep(FaultInjected(t, self._number, name, self._target))
-
-    @property
-    def number(self) -> int:
-        """The number of the trial that is under way."""
-        return self._number
-
-    @property
-    def began(self) -> float:
-        """When the trial began that is under way."""
-        return self._began
-
-    @property
-    def is_hit(self) -> bool:
-        """Whether anything happened."""
-        return self._hit
+            self.keep(FaultInjected(t, self.number, name, self._target))
 
     def stable(self, t: float) -> None:
         """Note that the service is back, and stays."""
-        self.keep(ServiceStable(t, self._number))
+        self.keep(ServiceStable(t, self.number))
 
     def application_timed_out(self, t: float) -> None:
         """Note that the application is no longer waited for."""
-        self.keep(ApplicationTimedOut(t, self._number))
+        self.keep(ApplicationTimedOut(t, self.number))
 
     def healed(self, t: float) -> None:
         """Note that what was done is undone."""
-        self.keep(FaultHealed(t, self._number, self._called, self._target))
+        self.keep(FaultHealed(t, self.number, self._called, self._target))
 
     def counted(self, t: float, up_to: int, ranges: list[list[int]]) -> None:
         """Note which beats are there."""
-        self.keep(CommitsCounted(t, self._number, self.name, self._target, up_to, ranges))
+        self.keep(CommitsCounted(t, self.number, self.name, self._target, up_to, ranges))
 
     def end(self, t: float, problem: str = "") -> None:
         """End the trial."""
-        if not self._hit:
-            self.keep(FaultInjected(self._began, self._number, WATCHED, self._target))
+        if not self.is_hit:
+            self.keep(FaultInjected(self.began, self.number, WATCHED, self._target))
             self.stable(t)
-        self.ended.append(self._number)
-        self.keep(TrialEnded(t, self._number, problem))
+        self.ended.append(self.number)
+        self.keep(TrialEnded(t, self.number, problem))
 
     def last_count(self, t: float, up_to: int, ranges: list[list[int]]) -> None:
         """Note what is there in the end, for every trial."""
@@ -114,8 +99,8 @@ class Trials:
         instances = {self.name: list(self.nodes)}
         self.keep(
             TrialStarted(
-                self._began,
-                trial=self._number,
+                self.began,
+                trial=self.number,
                 cluster=self.name,
                 instance=self.name,
                 fault=fault,

@@ -1,6 +1,7 @@
 """Being a guest in a database: the first connection, the table, the counts, and taking all of it away."""
 
 import asyncio
+import time
 from dataclasses import replace
 
 from tuchanka.base.errors import MachineError
@@ -71,7 +72,7 @@ class Visit:
         """
         try:
             connection = await connect(self.target)
-            begin = _now()
+            begin = time.monotonic()
             try:
                 about = await about_server(connection, Deadline(FIRST_S))
             except Unreachable:
@@ -82,7 +83,7 @@ class Visit:
                 (hint for part, hint in HINTS.items() if part in error.what), "test the connection string with psql"
             )
             raise MachineError(error.what, where=error.where, hint=hint) from None
-        self.answers_in_s = _now() - begin
+        self.answers_in_s = time.monotonic() - begin
         if about.standby or about.read_only:
             connection.close()
             what = "is a standby" if about.standby else "is read-only (default_transaction_read_only)"
@@ -146,22 +147,22 @@ class Visit:
             await self.connections.warm_up(min(needed + 1, UNANSWERED), LOGIN_S)
         return min(rate, (UNANSWERED - 2) / max(self.answers_in_s, 1e-3)) if needed > UNANSWERED - 2 else rate
 
-    async def do(self, statement: str, *, seconds: float = FIRST_S) -> Rows:
+    async def do(self, statement: str) -> Rows:
         """Do something that has to be done.
 
         Raises:
             MachineError: it wasn't.
         """
-        answer, connection = await asked(self.connections, statement, Deadline(seconds))
+        answer, connection = await asked(self.connections, statement, Deadline(FIRST_S))
         if answer.rows is None:
             raise refused(answer, connection.place if connection else self.target.place)
         return answer.rows
 
     async def count(self, seconds: float) -> list[list[int]] | None:
         """Return the beats that are there, as a primary says that has ended its recovery; None where none says it."""
-        end = _now() + seconds
-        while _now() < end:
-            answer, _ = await asked(self.asks, self.table.found, Deadline(min(FIRST_S, end - _now())))
+        end = time.monotonic() + seconds
+        while time.monotonic() < end:
+            answer, _ = await asked(self.asks, self.table.found, Deadline(min(FIRST_S, end - time.monotonic())))
             if answer.rows and answer.rows[0][0] == "f":
                 return guest.ranges(answer.rows[0][1])
             await asyncio.sleep(AGAIN_S)
@@ -169,14 +170,14 @@ class Visit:
 
     async def leave(self, seconds: float) -> bool:
         """Take away what is ours; return whether that was done."""
-        end = _now() + seconds
+        end = time.monotonic() + seconds
         first, *rest = self.table.remove
         while True:
             await asked(self.asks, self.table.release, Deadline(min(FIRST_S, seconds)))
             answer, _ = await asked(self.asks, first, Deadline(min(FIRST_S, seconds)))
             if answer.rows is not None or answer.state == "42P01":
                 break
-            if _now() + AGAIN_S > end:
+            if time.monotonic() + AGAIN_S > end:
                 return False
             await asyncio.sleep(AGAIN_S)
         for statement in rest:  # refused as long as another run has a table there
@@ -220,7 +221,3 @@ class Visit:
 def refused(answer: Answer, place: str) -> MachineError:
     """Return the error for something that a server didn't do."""
     return MachineError(answer.error, where=place, hint=STATES.get(answer.state, "try the same account with psql"))
-
-
-def _now() -> float:
-    return asyncio.get_running_loop().time()

@@ -4,16 +4,15 @@ import shlex
 import time
 from collections.abc import Iterator
 from datetime import datetime
-from typing import Protocol
 
 from tuchanka.measure.analysis.application import ApplicationOutage, ApplicationWatch
 from tuchanka.measure.analysis.transactions.story import Example, folded, often, verdict_lines
 from tuchanka.measure.client.identity import About
-from tuchanka.measure.events.drill import Attempt
 from tuchanka.measure.events.kinds import WORDS, TransactionsJudged, Write
 from tuchanka.measure.ranges import length
 from tuchanka.measure.session.course import Commits, Over, Reads
 from tuchanka.measure.session.guest import Table
+from tuchanka.measure.session.servers import WAITS, Server
 
 # What people read for an outcome that isn't good; programs read the other words.
 OUTCOMES = {"warned": "not waited for by a standby", "indeterminate": WORDS["indeterminate"], "refused": "refused"}
@@ -22,21 +21,7 @@ REMEDY = "remove it with: "
 HEAD = "outage             length   refused  waiting  lost  unclear  primary (timeline)"
 
 
-class Named(Protocol):
-    """A server as people call it."""
-
-    @property
-    def name(self) -> str:
-        """Its name."""
-        ...
-
-    @property
-    def timeline(self) -> int | None:
-        """The timeline that it writes, if it told."""
-        ...
-
-
-def outage(over: Over, lost: int | None, before: Named | None, after: Named | None) -> str:
+def outage(over: Over, lost: int | None, before: Server | None, after: Server | None) -> str:
     """Return an outage in one line, under ``HEAD``."""
     times = f"{clock(over.outage.began)}-{clock(over.back)}"
     return (
@@ -45,34 +30,22 @@ def outage(over: Over, lost: int | None, before: Named | None, after: Named | No
     )
 
 
-def changed(lost: int | None, before: Named | None, after: Named | None) -> str:
-    """Return that writes go elsewhere now, though none failed."""
-    gone = "unknown loss" if lost is None else f"{lost:,} lost"
-    return f"{clock(time.monotonic())}  another primary, and no write failed: {gone}, {moved(before, after)}"
-
-
-def moved(before: Named | None, after: Named | None) -> str:
+def moved(before: Server | None, after: Server | None) -> str:
     """Return who was primary before and after."""
-    old, new = (_named(one) for one in (before, after))
+    old, new = (str(server or "?") for server in (before, after))
     if before and after and before.name == after.name and before.timeline == after.timeline:
         return new
     return f"{old} > {new}"
 
 
-def _named(one: Named | None) -> str:
-    if one is None:
-        return "?"
-    return one.name + (f" ({one.timeline})" if one.timeline else "")
+def in_use(name: str, who: str, statement: str) -> str:
+    """Return that a table was left alone, and how to remove it."""
+    return f"{name} may be in use by {who or 'an earlier release'}; when that has ended, {REMEDY}{statement}"
 
 
 def measures(rate: float, table: str, about: About, *, own: bool) -> str:
     """Return what is done, and where."""
     return f"{rate:g} writes/s to {table} in {about.database}; {'' if own else 'rows '}removed at the end"
-
-
-def in_use(name: str, who: str, statement: str) -> str:
-    """Return that a table was left alone, and how to remove it."""
-    return f"{name} may be in use by {who or 'an earlier release'}; when that has ended, {REMEDY}{statement}"
 
 
 def still_there(table: Table, conninfo: str) -> str:
@@ -91,25 +64,10 @@ def _removable(what: str, conninfo: str, given: tuple[str, ...]) -> str:
     return f"{what} was not removed; {REMEDY}{remedy}"
 
 
-def two_primaries(names: list[str]) -> str:
-    """Return that two nodes would accept a write."""
-    return f"{clock(time.monotonic())}  TWO PRIMARIES: {' and '.join(names)} accept writes"
-
-
 def still_waits(what: str, why: str, seconds: float, hint: str) -> str:
     """Say what keeps a round from going on, and how it ends."""
     limit = f"{seconds / 60:.0f} minutes" if seconds >= 120 else f"{seconds:g} s"
     return f"waiting for {what}, for {limit} at most: {why}{'; ' if hint else ''}{hint}"
-
-
-def application_started(attempt: Attempt) -> str:
-    """Return that the application has succeeded for the first time."""
-    return f"{clock(attempt.t)}  the application succeeded for the first time"
-
-
-def application_fails(attempt: Attempt) -> str:
-    """Return that an outage of the application has begun."""
-    return f"{clock(attempt.due)}  the application fails: {attempt.error}"
 
 
 def application_back(outage: ApplicationOutage) -> str:
@@ -125,45 +83,12 @@ def application_status(watch: ApplicationWatch, now: float) -> str:
     return "application ok" if watch.has_succeeded else "application starting"
 
 
-def heals(name: str) -> str:
-    """Return that what the command did is taken back now."""
-    return f"{clock(time.monotonic())}  --heal: {name}"
-
-
-def not_healed(error: str) -> str:
-    """Return that this failed, and will be tried again."""
-    return f"{clock(time.monotonic())}  --heal failed, and is tried again at the end: {error}"
-
-
 def still_broken(name: str, error: str) -> str:
     """Return, as the last word, that what the command did wasn't taken back."""
     return (
         f"NOT REPAIRED: the effect of --run remains, because --heal failed each time: {error}. Run it by hand: "
         f"{name} …"
     )
-
-
-def way_failed(name: str) -> str:
-    """Return that the server was well in an outage."""
-    return f"  {name} answered as primary throughout: the network path failed, not the server"
-
-
-WAITS = {"SyncRep": "for a synchronous standby: see synchronous_standby_names and pg_stat_replication"}
-
-
-def let_wait(event: str) -> str:
-    """Return that the server had the commits, and let them wait."""
-    return f"  the server received the commits, which then waited {WAITS.get(event, f'({event})')}"
-
-
-def said_no(error: str) -> str:
-    """Return that the server itself refused."""
-    return f"  the server refused the writes: {error}"
-
-
-def slower(rate: float, answers_in_s: float) -> str:
-    """Return that the wanted rate can't be had."""
-    return f"a write takes {brief(answers_in_s)}, so the rate is {rate:.1f} per second"
 
 
 def first(write: Write) -> str:
@@ -181,24 +106,6 @@ def status(commits: Commits, since: float | None, now: float, application: Appli
     counts = ", ".join(f"{number:,} {OUTCOMES.get(one, one)}" for one, number in sorted(commits.outcomes.items()))
     median = commits.median_s
     return f"{begin}{'' if median is None else f'answered in {brief(median)}; '}{counts}"
-
-
-def slept(seconds: float) -> str:
-    """Return that this computer slept."""
-    return f"{clock(time.monotonic())}  this computer slept for {brief(seconds)}: that period was not measured"
-
-
-def paused(seconds: float) -> str:
-    """Return that we were late ourselves."""
-    return (
-        f"{clock(time.monotonic())}  this computer was too busy for {brief(seconds)}: "
-        "the figures may be wrong by that amount"
-    )
-
-
-def round_begins(number: int, rounds: int, name: str) -> str:
-    """Return which round begins."""
-    return f"{clock(time.monotonic())}  round {number} of {rounds}: {name}"
 
 
 def away_at_the_end(seconds: float, waits_for: str, wait_s: float) -> str:
@@ -252,6 +159,11 @@ def command_name(command: str) -> str:
 def clock(t: float) -> str:
     """Return a moment of CLOCK_MONOTONIC as the wall clock had it."""
     return f"{datetime.fromtimestamp(time.time() - time.monotonic() + t):%H:%M:%S}"  # noqa: DTZ006 - for people here
+
+
+def stamp(text: str, t: float | None = None) -> str:
+    """Return a line that begins with the time of day: that of the monotonic time ``t``, or the present."""
+    return f"{clock(time.monotonic() if t is None else t)}  {text}"
 
 
 def brief(seconds: float) -> str:

@@ -103,9 +103,7 @@ class PairTrial(Rounds):
             raise
         finally:
             if lines := self._transcript.list_lines(self._servers.password):
-                self._keep(
-                    ApplicationLogged(time.monotonic(), number, [f"{words.clock(t)}  {text}" for t, text in lines])
-                )
+                self._keep(ApplicationLogged(time.monotonic(), number, [words.stamp(text, t) for t, text in lines]))
 
     async def _run(self) -> bool:
         if self._plan.command:
@@ -413,7 +411,7 @@ class PairTrial(Rounds):
         return compare_keys(time.monotonic(), self.session.trials.number, acknowledged, Counter(stored))
 
     def _say(self, line: str) -> None:
-        self._screen.say(f"{words.clock(time.monotonic())}  {line}")
+        self._screen.say(words.stamp(line))
 
 
 def compare_keys(now: float, trial: int, acknowledged: Mapping[str, float], stored: Counter[str]) -> KeysCompared:
