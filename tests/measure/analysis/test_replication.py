@@ -1,6 +1,6 @@
 import pytest
 
-from tuchanka.measure.analysis.roles import Redundancy, handovers, measure_time_alone, promoted, redundancy
+from tuchanka.measure.analysis.roles import Redundancy, handovers, measure_leads, measure_time_alone, redundancy
 from tuchanka.measure.analysis.trial_record import Watched
 from tuchanka.measure.events.kinds import RoleProbe, Streaming
 
@@ -64,10 +64,9 @@ def probes(*of_c: tuple[float, int | None]) -> Watched:
 def test_who_had_more(of_c: list[tuple[float, int | None]], behind: dict[str, int]) -> None:
     watched = probes(*of_c)
     (over,) = handovers(watched.probes, (), 9.95)
-    assert promoted(watched, over, ()).behind == behind
-    assert promoted(watched, over, ()).known
+    assert measure_leads(watched, over, ()) == behind
     # One that the fault hit may be cut off with what it has.
-    assert promoted(watched, over, ("c",)).behind == {}
+    assert measure_leads(watched, over, ("c",)) == {}
 
 
 @pytest.mark.parametrize(

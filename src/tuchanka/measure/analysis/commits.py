@@ -144,7 +144,7 @@ def served(parts: Sequence[LoadServed]) -> Served | None:
     for one in parts:
         for wait, times in one.waits:
             waits[wait] += int(times)
-    return Served(sum(map(acknowledged, parts)) / seconds, _percentile(waits, 0.99))
+    return Served(sum(map(acknowledged, parts)) / seconds, find_percentile(waits, 0.99))
 
 
 def acknowledged(part: LoadServed) -> int:
@@ -152,7 +152,7 @@ def acknowledged(part: LoadServed) -> int:
     return sum(last - first + 1 for first, last in part.acknowledged)
 
 
-def _percentile(waits: Counter[float], share: float) -> float | None:
+def find_percentile(waits: Counter[float], share: float) -> float | None:
     """Return the shortest wait that at least this share of them doesn't exceed."""
     enough, seen = share * waits.total(), 0
     for wait, times in sorted(waits.items()):

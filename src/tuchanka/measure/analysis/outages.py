@@ -184,6 +184,11 @@ def is_fresh(read: Read) -> bool:
     return read.ok and read.age <= FRESH_S
 
 
+def went_back(before: Read | None, read: Read) -> bool:
+    """Whether a read shows less than the answer before it; one that was under way when that came may."""
+    return before is not None and read.seq < before.seq and read.due >= before.t
+
+
 def is_good(read: Read, after: Outage | None) -> bool:
     """Whether a read is fresh, see ``reads``; where the outage never ended, nothing is fresh after its begin."""
     if not is_fresh(read):

@@ -60,12 +60,12 @@ class Share:
         return self.reacted / self.count
 
 
-def shares(interruptions: Iterable[Interruption], edges: Sequence[float] = EDGES) -> tuple[Share, ...]:
+def shares(interruptions: Iterable[Interruption]) -> tuple[Share, ...]:
     """Return the share for each kind and span of durations of which there was any."""
     every = tuple(interruptions)
     found = []
     for kind in KINDS:
-        for least, most in pairwise(edges):
+        for least, most in pairwise(EDGES):
             ours = [one for one in every if one.kind == kind and least <= one.seconds < most]
             if ours:
                 reacted = sum(1 for one in ours if one.reacted)

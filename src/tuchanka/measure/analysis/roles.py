@@ -184,19 +184,10 @@ def _missing(watched: Watched, seen: Streaming) -> tuple[str, ...]:
     return tuple(node for node in watched.nodes if node != seen.node and node not in streaming)
 
 
-@dataclass(frozen=True, slots=True)
-class Promoted:
-    """The standby that a handover promoted, and the others: ``behind`` maps one of them to the bytes of log that it
-    had more. ``known``: the promoted one was asked for its position.
-    """
+def measure_leads(watched: Watched, handover: Handover, hit: Collection[str]) -> dict[str, int] | None:
+    """Return standby → the bytes of WAL that it had more than the promoted standby; None if that was not asked.
 
-    known: bool
-    behind: dict[str, int]
-
-
-def promoted(watched: Watched, handover: Handover, hit: Collection[str]) -> Promoted:
-    """Compare the promoted standby with the others, as far as they could be asked and were not hit.
-
+    Only standbys count that could be asked, and were not hit.
     What a standby had received is compared between the old primary's last answer and the promotion; of the others
     an answer counts that came before the promoted one was asked: it had less then, whatever came later.
     """
@@ -211,14 +202,14 @@ def promoted(watched: Watched, handover: Handover, hit: Collection[str]) -> Prom
 
     of_new = [one for one in watched.probes if one.node == handover.new and asked(one)]
     if not of_new:
-        return Promoted(known=False, behind={})
+        return None
     last = of_new[-1]
     most: dict[str, int] = {}
     for one in watched.probes:
         if one.node not in {handover.new, handover.old, *hit} and asked(one) and one.t <= last.due:
             most[one.node] = max(most.get(one.node, 0), one.lsn or 0)
     had = last.lsn or 0
-    return Promoted(known=True, behind={node: lsn - had for node, lsn in most.items() if lsn > had})
+    return {node: lsn - had for node, lsn in most.items() if lsn > had}
 
 
 # VIPs: on how many nodes one was at once, from the answers to ARP requests.

@@ -8,8 +8,7 @@ import math
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterable
-from dataclasses import dataclass, field
-from typing import TypeVar
+from dataclasses import dataclass, replace
 
 from tuchanka.measure.analysis.losses import Loss, find_losses
 from tuchanka.measure.events.drill import (
@@ -20,13 +19,9 @@ from tuchanka.measure.events.drill import (
     DrillStarted,
     KeysCompared,
 )
-from tuchanka.measure.events.habits import AmcheckRun, HabitsChosen, InvariantChecked
 from tuchanka.measure.events.journal import Fencing
 from tuchanka.measure.events.kinds import (
     AlarmsSeen,
-    Audited,
-    CancellingWritesCounted,
-    ChangesCaptured,
     CommitsCounted,
     CopiesLost,
     DatabaseMoved,
@@ -39,11 +34,9 @@ from tuchanka.measure.events.kinds import (
     LoadServed,
     LogWaits,
     MachineStopped,
-    PinnedWritesCounted,
     PointRestored,
     Read,
     RecorderLate,
-    RejoinAwaited,
     RestoreStarted,
     RoleProbe,
     RunStarted,
@@ -57,8 +50,6 @@ from tuchanka.measure.events.kinds import (
     Write,
     WritesServed,
 )
-
-E = TypeVar("E", bound=Event)
 
 
 @dataclass(frozen=True)
@@ -106,20 +97,15 @@ class TrialRecord:
     injected: float | None = None
     healed: float | None = None
     stable: float | None = None
-    counted: tuple[CommitsCounted, ...] = ()
     restore: RestoreStarted | None = None
     healthy: tuple[float, ...] = ()
     ended: TrialEnded | None = None
     watched: tuple[Watched, ...] = ()
     announced: tuple[VipAnnounced, ...] = ()
     stops: tuple[MachineStopped, ...] = ()
-    audits: tuple[Audited, ...] = ()
     fencings: tuple[Fencing, ...] | None = None
     alarms: tuple[AlarmsSeen, ...] = ()
     transactions: tuple[TransactionsJudged, ...] = ()
-    pinned: tuple[PinnedWritesCounted, ...] = ()
-    cancelling: tuple[CancellingWritesCounted, ...] = ()
-    captured: tuple[ChangesCaptured, ...] = ()
     drill: DrillStarted | None = None
     attempts: tuple[Attempt, ...] = ()
     application_timed_out: bool = False
@@ -127,10 +113,15 @@ class TrialRecord:
     connections: ConnectionsObserved | None = None
     keys: KeysCompared | None = None
     application_log: tuple[str, ...] = ()
-    rejoin: RejoinAwaited | None = None
-    habits: HabitsChosen | None = None
-    invariants: tuple[InvariantChecked, ...] = ()
-    amchecks: tuple[AmcheckRun, ...] = ()
+    events: tuple[Event, ...] = ()
+
+    def select[E: Event](self, kind: type[E]) -> tuple[E, ...]:
+        """Return the events of a kind that carry the trial's number, in order of time."""
+        return tuple(event for event in self.events if isinstance(event, kind))
+
+    def find_first[E: Event](self, kind: type[E]) -> E | None:
+        """Return the first event of a kind that carries the trial's number; None if there is none."""
+        return next(iter(self.select(kind)), None)
 
     @property
     def own(self) -> Watched:
@@ -158,20 +149,6 @@ class TrialRecord:
         return tuple(sorted({probe.node for probe in self.probes}))
 
 
-@dataclass
-class _Numbered:
-    """What carries the number of one trial."""
-
-    events: list[Event] = field(default_factory=list)
-
-    def of(self, kind: type[E]) -> tuple[E, ...]:
-        return tuple(sorted((one for one in self.events if isinstance(one, kind)), key=lambda one: one.t))
-
-    def first_time(self, kind: type[E]) -> float | None:
-        found = self.of(kind)
-        return found[0].t if found else None
-
-
 def trial_records(events: Iterable[Event]) -> tuple[TrialRecord, ...]:
     """Return the trials of a history in the order they started.
 
@@ -180,16 +157,16 @@ def trial_records(events: Iterable[Event]) -> tuple[TrialRecord, ...]:
     """
     every = tuple(events)
     starts = sorted((one for one in every if isinstance(one, TrialStarted)), key=lambda one: one.t)
-    numbered = {start.trial: _Numbered([start]) for start in starts}
+    numbered = {start.trial: list[Event]([start]) for start in starts}
     for event in every:
         number = getattr(event, "trial", None)
         if isinstance(event, TrialStarted) or number not in numbered:
             continue
-        if event.t >= numbered[number].events[0].t:
-            numbered[number].events.append(event)
+        if event.t >= numbered[number][0].t:
+            numbered[number].append(event)
     beats = _Beats(every)
     losses = _find_measured_losses(every)
-    trials = (_record(beats, own, losses) for own in numbered.values())
+    trials = (_record(beats, events, losses) for events in numbered.values())
     return tuple(sorted(trials, key=lambda trial: (trial.started.t, trial.started.trial)))
 
 
@@ -216,7 +193,7 @@ class _Beats:
             found[type(one), getattr(one, "instance", None)].append(one)
         self._sorted = {key: sorted(events, key=_due) for key, events in found.items()}
 
-    def during(self, kind: type[E], instance: str, begin: float, end: float) -> list[E]:
+    def during[E: Event](self, kind: type[E], instance: str, begin: float, end: float) -> list[E]:
         """Return the events of a kind that were due then, and are of the instance or of none."""
         both = (self._sorted.get((kind, name), []) for name in (instance, None))
         return [one for events in both for one in _between(events, begin, end) if isinstance(one, kind)]
@@ -231,15 +208,16 @@ def _between(events: list[Event], begin: float, end: float) -> list[Event]:
     return events[bisect_left(events, begin, key=_due) : bisect_right(events, end, key=_due)]
 
 
-def _record(every: _Beats, own: _Numbered, losses: tuple[Loss, ...] | None) -> TrialRecord:
-    started = own.of(TrialStarted)[0]
-    ended = own.of(TrialEnded)
-    restores = own.of(RestoreStarted)
+def _record(every: _Beats, numbered: list[Event], losses: tuple[Loss, ...] | None) -> TrialRecord:
+    """Return a trial's record from the events with its number, and from the beats that were due meanwhile."""
+    started = next(event for event in numbered if isinstance(event, TrialStarted))
+    trial = TrialRecord(started, events=tuple(sorted(numbered, key=lambda event: event.t)))
+    ended = trial.select(TrialEnded)
     begin, end = started.t, ended[-1].t if ended else math.inf
-    counted = own.of(CommitsCounted)
-    load_counted = {one.instance: one for one in own.of(LoadCounted)}
+    counted = trial.select(CommitsCounted)
+    load_counted = {one.instance: one for one in trial.select(LoadCounted)}
 
-    def beats(kind: type[E], instance: str = started.instance) -> tuple[E, ...]:
+    def beats[E: Event](kind: type[E], instance: str = started.instance) -> tuple[E, ...]:
         return tuple(every.during(kind, instance, begin, end))
 
     def watched(name: str) -> Watched:
@@ -266,38 +244,29 @@ def _record(every: _Beats, own: _Numbered, losses: tuple[Loss, ...] | None) -> T
     drills = every.during(DrillStarted, started.instance, -math.inf, begin)
     if losses is None:
         losses = find_losses(ours.writes, ours.served, ours.counted)
-    return TrialRecord(
-        started=started,
-        rejoin=next(iter(own.of(RejoinAwaited)), None),
-        habits=next(iter(own.of(HabitsChosen)), None),
-        invariants=own.of(InvariantChecked),
-        amchecks=own.of(AmcheckRun),
+    return replace(
+        trial,
         writes=ours.writes,
         reads=ours.reads,
         probes=ours.probes,
         late=tuple(sorted(beats(RecorderLate), key=lambda one: one.t)),
         journal=tuple(sorted(beats(Journal), key=lambda one: one.t)),
-        injected=own.first_time(FaultInjected),
-        healed=own.first_time(FaultHealed),
-        stable=own.first_time(ServiceStable),
-        counted=counted,
-        restore=restores[0] if restores else None,
-        healthy=tuple(one.t for one in own.of(Healthy)),
+        injected=next((event.t for event in trial.select(FaultInjected)), None),
+        healed=next((event.t for event in trial.select(FaultHealed)), None),
+        stable=next((event.t for event in trial.select(ServiceStable)), None),
+        restore=trial.find_first(RestoreStarted),
+        healthy=tuple(one.t for one in trial.select(Healthy)),
         ended=ended[-1] if ended else None,
         watched=(ours, *others),
         announced=beats(VipAnnounced),
         stops=beats(MachineStopped),
-        audits=own.of(Audited),
-        alarms=own.of(AlarmsSeen),
-        transactions=own.of(TransactionsJudged),
-        pinned=own.of(PinnedWritesCounted),
-        captured=own.of(ChangesCaptured),
-        cancelling=own.of(CancellingWritesCounted),
+        alarms=trial.select(AlarmsSeen),
+        transactions=trial.select(TransactionsJudged),
         drill=drills[-1] if drills else None,
         attempts=tuple(sorted(beats(Attempt), key=lambda attempt: attempt.t)),
-        application_timed_out=bool(own.of(ApplicationTimedOut)),
+        application_timed_out=bool(trial.select(ApplicationTimedOut)),
         losses=tuple(loss for loss in losses if loss.trial == started.trial),
-        connections=next(iter(own.of(ConnectionsObserved)), None),
-        keys=next(iter(own.of(KeysCompared)), None),
-        application_log=tuple(line for logged in own.of(ApplicationLogged) for line in logged.lines),
+        connections=trial.find_first(ConnectionsObserved),
+        keys=trial.find_first(KeysCompared),
+        application_log=tuple(line for logged in trial.select(ApplicationLogged) for line in logged.lines),
     )

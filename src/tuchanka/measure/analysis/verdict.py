@@ -28,7 +28,7 @@ from tuchanka.measure.analysis.roles import (
 )
 from tuchanka.measure.analysis.trial_record import TrialRecord, Watched, trial_records
 from tuchanka.measure.events.journal import Fencing, fencings
-from tuchanka.measure.events.kinds import Event
+from tuchanka.measure.events.kinds import Event, RejoinAwaited
 from tuchanka.measure.ranges import Range, length, to_ranges
 from tuchanka.node.events.rules import EventRule
 
@@ -294,7 +294,7 @@ def _safety(trial: TrialRecord) -> Safety:
 
 
 def _restoration(trial: TrialRecord, again: Redundancy | None) -> Restoration:
-    restore = trial.restore
+    restore, rejoin = trial.restore, trial.find_first(RejoinAwaited)
     healthy = next((t for t in trial.healthy if restore and t >= restore.t), None)
     commits = [(write.t, write.t) for write in trial.own.writes if write.outcome in {"acknowledged", "warned"}]
     commits += ((served.due, served.t) for served in trial.own.served)
@@ -302,7 +302,7 @@ def _restoration(trial: TrialRecord, again: Redundancy | None) -> Restoration:
         began=restore is not None,
         restored_s=_since(restore.t if restore else None, healthy),
         redundancy_s=_since(trial.injected, again.back if again else None),
-        unattended=trial.rejoin is not None and not trial.rejoin.problem,
+        unattended=rejoin is not None and not rejoin.problem,
         alone_s=measure_time_alone(trial.own.streaming, commits),
     )
 

@@ -6,7 +6,8 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
 from tuchanka.measure.analysis.beats import Ledger, OpenBeats
-from tuchanka.measure.analysis.outages import HANGING_S, Outage, Waits, is_fresh, outages, waits
+from tuchanka.measure.analysis.commits import find_percentile
+from tuchanka.measure.analysis.outages import HANGING_S, Outage, Waits, is_fresh, outages, waits, went_back
 from tuchanka.measure.events.drill import Attempt
 from tuchanka.measure.events.kinds import Event, Read, RoleProbe, Write, WritesServed
 from tuchanka.measure.ranges import Range, length
@@ -97,7 +98,7 @@ class Commits:
 
     def __init__(self) -> None:
         self.outcomes: Counter[str] = Counter()
-        self.milliseconds: Counter[int] = Counter()
+        self._waits: Counter[float] = Counter()
         self.longest_s = 0.0
         self.error = ""
         self.up_to = 0
@@ -114,7 +115,7 @@ class Commits:
         self.error = write.error or self.error
         self.up_to = max(self.up_to, write.seq)
         if write.outcome == "acknowledged":
-            self.milliseconds[round((write.t - write.sent) * 1000)] += 1
+            self._waits[round(write.t - write.sent, 3)] += 1
             self.longest_s = max(self.longest_s, write.t - write.due)  # with what it took to connect
             self._ledger.acknowledge(write.seq, write.seq)
 
@@ -125,12 +126,7 @@ class Commits:
     @property
     def median_s(self) -> float | None:
         """The median time to an acknowledgement."""
-        left = self.milliseconds.total() / 2
-        for value in sorted(self.milliseconds):
-            left -= self.milliseconds[value]
-            if left <= 0:
-                return value / 1000
-        return None
+        return find_percentile(self._waits, 0.5)
 
 
 @dataclass
@@ -156,11 +152,6 @@ class Reads:
             self._last = read
         else:
             self.failed += 1
-
-
-def went_back(before: Read | None, read: Read) -> bool:
-    """Whether a read shows less than the answer before it; one that was under way when that came may."""
-    return before is not None and read.seq < before.seq and read.due >= before.t
 
 
 class Thinner:

@@ -10,6 +10,7 @@ from itertools import chain
 from tuchanka.measure.analysis.checks import Judgement, judged
 from tuchanka.measure.analysis.trial_record import TrialRecord
 from tuchanka.measure.events.facts import FEW_FILES, CopyFacts, NodeFacts
+from tuchanka.measure.events.kinds import Audited
 
 # The file that finds the limit passed, and the one that was written meanwhile.
 SLACK_BYTES = 2 * 16 << 20
@@ -20,11 +21,11 @@ Copies = tuple[str, dict[str, CopyFacts]]
 
 
 def _after(trial: TrialRecord) -> dict[str, NodeFacts]:
-    return {one.node: one.found for one in trial.audits}
+    return {one.node: one.found for one in trial.select(Audited)}
 
 
 def _before(trial: TrialRecord) -> dict[str, NodeFacts]:
-    return {one.node: one.before for one in trial.audits}
+    return {one.node: one.before for one in trial.select(Audited)}
 
 
 def _unknown(nodes: Nodes, key: str) -> Iterator[str]:

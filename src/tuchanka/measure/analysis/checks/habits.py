@@ -5,7 +5,7 @@ from typing import Literal
 
 from tuchanka.measure.analysis.checks import Judgement, PromiseOutcome, judged
 from tuchanka.measure.analysis.trial_record import TrialRecord
-from tuchanka.measure.events.habits import InvariantChecked
+from tuchanka.measure.events.habits import AmcheckRun, HabitsChosen, InvariantChecked
 
 INVARIANTS, AMCHECK = "invariants", "amcheck"
 
@@ -24,16 +24,17 @@ class HabitResult:
 
 def judge_habits(trial: TrialRecord) -> tuple[HabitResult, ...]:
     """Return a result for each habit that the trial chose, by name; those that were left out come last."""
-    if trial.habits is None:
+    chosen = trial.find_first(HabitsChosen)
+    if chosen is None:
         return ()
-    checked = {event.habit: event for event in trial.invariants}
+    checked = {event.habit: event for event in trial.select(InvariantChecked)}
     results = [
         _judge_habit(name, invariant, checked.get(name), keeps_commits="commits" in trial.started.promises)
-        for name, invariant in sorted(trial.habits.habits.items())
+        for name, invariant in sorted(chosen.habits.items())
     ]
     return (
         *results,
-        *(HabitResult(name, "", "left out", why) for name, why in sorted(trial.habits.left_out.items())),
+        *(HabitResult(name, "", "left out", why) for name, why in sorted(chosen.left_out.items())),
     )
 
 
@@ -71,7 +72,7 @@ def describe_habits(results: tuple[HabitResult, ...]) -> str:
 
 def check_amcheck(trial: TrialRecord) -> Judgement:
     """Check that pg_amcheck ran on every copy, and found nothing."""
-    runs = {run.node: run for run in trial.amchecks}
+    runs = {run.node: run for run in trial.select(AmcheckRun)}
     harm = [f"pg_amcheck on {node}: {line}" for node, run in runs.items() for line in run.corruptions]
     unknown = [f"pg_amcheck failed on {node}: {run.problem}" for node, run in runs.items() if run.problem]
     if missing := [node for node in trial.own.nodes or ("any node",) if node not in runs]:

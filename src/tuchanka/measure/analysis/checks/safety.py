@@ -9,11 +9,21 @@ from itertools import pairwise
 from tuchanka.measure.analysis.checks import Judgement, judged
 from tuchanka.measure.analysis.checks.audit import NOT_INSPECTED
 from tuchanka.measure.analysis.commits import Commits, commits, has, load_commits
-from tuchanka.measure.analysis.roles import MOVE_S, dual_primary_s, handovers, promoted, shared_s
+from tuchanka.measure.analysis.outages import went_back
+from tuchanka.measure.analysis.roles import MOVE_S, dual_primary_s, handovers, measure_leads, shared_s
 from tuchanka.measure.analysis.transactions.story import verdict_lines
 from tuchanka.measure.analysis.trial_record import TrialRecord, Watched
 from tuchanka.measure.events.journal import Fencing
-from tuchanka.measure.events.kinds import DatabaseMoved, MachineStopped, Read
+from tuchanka.measure.events.kinds import (
+    Audited,
+    CancellingWritesCounted,
+    ChangesCaptured,
+    CommitsCounted,
+    DatabaseMoved,
+    MachineStopped,
+    PinnedWritesCounted,
+    Read,
+)
 from tuchanka.measure.ranges import numbers_in
 
 # The server's own words, not what it says to clients who come too late.
@@ -88,22 +98,24 @@ def commits_kept(trial: TrialRecord) -> Judgement:
 
 def one_history(trial: TrialRecord) -> Judgement:
     """Check that the final primary has every commit that the old primary acknowledged at its own address."""
-    if not any(count.acknowledged for count in trial.pinned):
+    counts = trial.select(PinnedWritesCounted)
+    if not any(count.acknowledged for count in counts):
         return judged([], ["no write at the old primary's own address was acknowledged and counted"])
     harm = [
         f"{count.node} acknowledged {count.lost} commits at its own address that the final primary lacks"
-        for count in trial.pinned
+        for count in counts
         if count.lost
     ]
-    seen = "; ".join(f"{count.acknowledged} commits at the address of {count.node}" for count in trial.pinned)
+    seen = "; ".join(f"{count.acknowledged} commits at the address of {count.node}" for count in counts)
     return judged(harm, [], seen)
 
 
 def check_changes(trial: TrialRecord) -> Judgement:
     """Check that the consumer of a failover slot has received exactly the beats that the final primary has."""
-    if not trial.captured or not trial.counted or trial.counted[-1].t < trial.captured[-1].t:
+    captures, counts = trial.select(ChangesCaptured), trial.select(CommitsCounted)
+    if not captures or not counts or counts[-1].t < captures[-1].t:
         return judged([], ["the consumer's rows were not compared with the primary's"])
-    captured, counted = trial.captured[-1], trial.counted[-1]
+    captured, counted = captures[-1], counts[-1]
     received, kept = numbers_in(captured.ranges), numbers_in(counted.ranges)
     harm = [f"the consumer failed: {captured.problem}"] if captured.problem else []
     if missed := [number for number in kept - received if number <= counted.up_to]:
@@ -115,9 +127,10 @@ def check_changes(trial: TrialRecord) -> Judgement:
 
 def check_retries(trial: TrialRecord) -> Judgement:
     """Check that the final primary has every row that the cancelling client saw succeed without a warning."""
-    if not any(count.acknowledged for count in trial.cancelling):
+    counts = trial.select(CancellingWritesCounted)
+    if not any(count.acknowledged for count in counts):
         return judged([], ["no write of the cancelling client was acknowledged and counted"])
-    count = trial.cancelling[-1]
+    count = counts[-1]
     harm = [f"{count.lost} acknowledged commits of the cancelling client were lost"] if count.lost else []
     return judged(harm, [], f"{count.acknowledged} commits acknowledged, {count.cancelled} cancelled and retried")
 
@@ -161,12 +174,12 @@ def most_advanced(trial: TrialRecord) -> Judgement:
         if not one.probes or trial.injected is None:
             unknown.append(f"the WAL positions of the standbys of {one.instance} were not probed")
         for over in handovers(one.probes, trial.stops, trial.injected or 0.0):
-            made = promoted(one, over, trial.hit)
-            if not made.known:
+            leads = measure_leads(one, over, trial.hit)
+            if leads is None:
                 unknown.append(f"{over.new} was not asked for its WAL position before it was promoted")
             harm += [
                 f"{over.new} was promoted although {node} had {more} more bytes of {one.instance}'s WAL"
-                for node, more in made.behind.items()
+                for node, more in (leads or {}).items()
             ]
     return judged(harm, unknown)
 
@@ -232,15 +245,10 @@ def connections(watched: Watched) -> dict[tuple[str, int], list[Read]]:
 
 
 def times_back(reads: tuple[Read, ...]) -> int:
-    """Return how often a read through a VIP showed an older row than the answer before it, on any connection.
-
-    A read that was sent before that answer came may be of before.
-    """
+    """Return how often a read through a VIP showed an older row than the answer before it, on any connection."""
     times, newest = 0, dict[str, Read]()
     for one in sorted((read for read in reads if read.ok), key=lambda read: read.t):
-        before = newest.get(one.vip)
-        if before and one.seq < before.seq and one.due >= before.t:
-            times += 1
+        times += went_back(newest.get(one.vip), one)
         newest[one.vip] = one
     return times
 
@@ -298,9 +306,9 @@ def bystanders(trial: TrialRecord) -> Judgement:
 
 def _unlogged(trial: TrialRecord, nodes: set[str]) -> Iterator[str]:
     """Name the nodes whose stops were not logged."""
-    if not trial.audits:
+    if not trial.select(Audited):
         yield NOT_INSPECTED
-    logged = {one.node for one in trial.audits if one.power_log}
+    logged = {one.node for one in trial.select(Audited) if one.power_log}
     yield from (f"the stops of {node} are not logged" for node in sorted(nodes - logged))
 
 

@@ -6,7 +6,7 @@ from tuchanka.measure.analysis.checks import Judgement, judged
 from tuchanka.measure.analysis.outages import HANGING_S, caused, longest_gap, outages, reads
 from tuchanka.measure.analysis.roles import redundancy
 from tuchanka.measure.analysis.trial_record import TrialRecord
-from tuchanka.measure.events.kinds import RecorderLate, Write
+from tuchanka.measure.events.kinds import RecorderLate, RejoinAwaited, Write
 
 # A recorder that started no test write for this long could have missed a whole outage.
 BLIND_S = 1.0
@@ -90,9 +90,10 @@ def healthy(trial: TrialRecord) -> Judgement:
 
 def check_unattended(trial: TrialRecord) -> Judgement:
     """Check that the cluster became healthy without a command."""
-    if trial.rejoin is None:
+    rejoin = trial.find_first(RejoinAwaited)
+    if rejoin is None:
         return Judgement("not checked", "the trial did not wait for the automatic rejoin")
-    return judged([f"a command was needed: {trial.rejoin.problem}"] if trial.rejoin.problem else [])
+    return judged([f"a command was needed: {rejoin.problem}"] if rejoin.problem else [])
 
 
 def alarms(trial: TrialRecord) -> Judgement:
