@@ -1,5 +1,6 @@
 """Every fault is in the catalogue, and names what is its own."""
 
+from functools import partial
 from importlib import import_module
 from itertools import groupby
 from pkgutil import iter_modules
@@ -33,6 +34,8 @@ def test_what_a_fault_names_exists():
 
 def verbs(work: object, seen: set[object]) -> set[str]:
     """Name everything that a function calls or reads, and those that it calls in the faults' folder."""
+    if isinstance(work, partial):
+        return set[str]().union(*(verbs(part, seen) for part in (work.func, *work.args)))
     if not isinstance(work, FunctionType) or work in seen or not work.__module__.startswith("tuchanka.trials.faults"):
         return set()
     seen.add(work)

@@ -70,14 +70,18 @@ def serves(cluster: Cluster, instance: Instance, left: Collection[str], *, witne
     return quorate(cluster, left, witness=witness) and len(copies) > waited_for
 
 
-def survives(target: Target) -> bool:
-    """Say whether the instance comes back while every machine of the target is lost."""
+def serves_without(target: Target, lost: Collection[str | None]) -> bool:
+    """Say whether the target's instance comes back while these machines are lost."""
     if target.cluster is None or target.instance is None:
         return True
-    gone = {machine.name for machine in target.machines}
-    left = [node.name for node in target.cluster.nodes if node.name not in gone]
+    left = [node.name for node in target.cluster.nodes if node.name not in lost]
     witness = target.deployment.topology.witness
-    return serves(target.cluster, target.instance, left, witness=witness is not None and witness.name not in gone)
+    return serves(target.cluster, target.instance, left, witness=witness is not None and witness.name not in lost)
+
+
+def survives(target: Target) -> bool:
+    """Say whether the instance comes back while every machine of the target is lost."""
+    return serves_without(target, target.machine_names)
 
 
 def survives_without_device(target: Target) -> bool:

@@ -10,7 +10,7 @@ from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.machines.base import Power
 from tuchanka.manage.operations.restore import RestoreRequest, plan_restore, restore_copies
 from tuchanka.topology.types import Cluster
-from tuchanka.trials.faults.conditions import needs_standby, serves
+from tuchanka.trials.faults.conditions import needs_standby, serves_without
 from tuchanka.trials.faults.etcd import QUORUM_LOST
 from tuchanka.trials.faults.fault import Fault, HealRank, Target
 from tuchanka.trials.faults.power import power_on
@@ -37,11 +37,8 @@ async def lose_standby(target: Target, cluster: Cluster) -> tuple[str, str]:
 
 def others_serve(target: Target) -> bool:
     """Say whether the cluster serves without its primary and one standby."""
-    if target.cluster is None or target.instance is None:
-        return True
-    lost = [target.primary, *(node for node in target.instance.nodes if node != target.primary)][:2]
-    left = [node.name for node in target.cluster.nodes if node.name not in lost]
-    return serves(target.cluster, target.instance, left)
+    standbys = [node for node in target.instance.nodes if node != target.primary] if target.instance else []
+    return serves_without(target, [target.primary, *standbys[:1]])
 
 
 # The restore has begun with its work on the node, and can't have ended.

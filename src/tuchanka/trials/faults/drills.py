@@ -27,7 +27,7 @@ async def _signal(verb: Literal["kill", "freeze"], program: processes.Program, s
         await machine.run(["systemctl", "stop", f"{UNDO}.timer"], check=False)
         timer = ["systemd-run", "--quiet", "--collect", f"--unit={UNDO}", f"--on-active={UNDO_S}"]
         await machine.run([*timer, "python3", f"/run/{UNDO}.py", "wake", json.dumps(program.processes(spot))])
-    return await processes.send_signal(verb, program)(spot)
+    return await processes.send_signal(verb, program, spot)
 
 
 VERBS: tuple[Literal["kill", "freeze"], ...] = ("kill", "freeze")

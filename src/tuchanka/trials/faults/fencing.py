@@ -5,6 +5,7 @@ Each comes alone, and followed by the loss of the node that it should have ended
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together
@@ -16,7 +17,7 @@ from tuchanka.trials.faults.conditions import (
     fenced_by_bmcs,
     fenced_by_one_of_two_bmcs,
     fenced_by_watchdogs,
-    serves,
+    serves_without,
     several_sites,
     survives,
     survives_without_device,
@@ -24,7 +25,7 @@ from tuchanka.trials.faults.conditions import (
 from tuchanka.trials.faults.fault import Apply, Fault, GivesUp, Heal, HealRank, Target
 from tuchanka.trials.faults.network import (
     between_nodes,
-    block_with,
+    block,
     both_ways,
     hit_nodes,
     one_side_serves,
@@ -36,13 +37,9 @@ from tuchanka.trials.faults.power import power_off, power_on, restore_bmcs
 from tuchanka.trials.faults.processes import PROGRAMS, send_signal, wake
 
 
-def set_behaviour(behaviour: BmcBehaviour) -> Apply:
-    """Return what lets the BMC of every machine of a target behave so."""
-
-    async def act(target: Target) -> float:
-        return min(await together(*(machine.set_bmc(behaviour) for machine in target.machines)))
-
-    return act
+async def set_behaviour(behaviour: BmcBehaviour, target: Target) -> float:
+    """Set the behaviour of the BMC of every machine of the target; return the monotonic time of the first."""
+    return min(await together(*(machine.set_bmc(behaviour) for machine in target.machines)))
 
 
 async def disable_watchdogs(target: Target) -> float:
@@ -88,11 +85,9 @@ async def mix_bmcs_up(target: Target) -> float:
 
 def rest_serves(target: Target) -> bool:
     """Say whether the instance comes back without the node and the one that is taken for it."""
-    if target.cluster is None or target.instance is None:
-        return True
-    lost = {*target.machine_names, *(taken_for(target, name) for name in target.machine_names)}
-    left = [node.name for node in target.cluster.nodes if node.name not in lost]
-    return serves(target.cluster, target.instance, left)
+    return serves_without(
+        target, {*target.machine_names, *(taken_for(target, name) for name in target.machine_names)}
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +104,7 @@ POWER = Loss("cuts the node's power", power_off, (Power,), "target")
 LINK = Loss("disconnects the node's network link while the node keeps running", unlink, (Link, Power), "by vote")
 NEIGHBOURS = Loss(
     "isolates the node from all other machines, while clients can still reach the node",
-    block_with("cut-off", lambda target: both_ways(target.machine_names, others(target))),
+    partial(block, "cut-off", lambda target: both_ways(target.machine_names, others(target))),
     (Traffic, Power),
     "by vote",
 )
@@ -120,7 +115,7 @@ async def cut_off_with_frozen_sbd(target: Target) -> float:
     """Freeze the two programs that would reboot their node at the loss of quorum, and then cut the node off."""
     programs = {program.name: program for program in PROGRAMS}
     for name in ("pacemaker-controld", "sbd"):
-        await send_signal("freeze", programs[name])(target)
+        await send_signal("freeze", programs[name], target)
     return await NEIGHBOURS.apply(target)
 
 
@@ -195,7 +190,7 @@ def device_fault(
 FAULTS = (
     *device_fault(
         "bmc-forgot",
-        set_behaviour("forgot"),
+        partial(set_behaviour, "forgot"),
         does="makes a node's BMC always report 'off', as if the server had been moved to another slot",
         alone="A BMC's wrong power state does no harm until a node is fenced.",
         loss=NEIGHBOURS,
@@ -204,7 +199,7 @@ FAULTS = (
     ),
     *device_fault(
         "bmc-lies",
-        set_behaviour("lies"),
+        partial(set_behaviour, "lies"),
         does="makes a node's BMC ignore commands, but report 'off' after a power-off command",
         alone="A BMC that falsely confirms commands does no harm until a node is fenced.",
         loss=NEIGHBOURS,
@@ -216,7 +211,7 @@ FAULTS = (
     ),
     *device_fault(
         "bmc-off",
-        set_behaviour("off"),
+        partial(set_behaviour, "off"),
         does="cuts the power of a node's BMC",
         alone="A dead fencing device does not affect clients until a node has to be fenced.",
         loss=POWER,
@@ -227,7 +222,7 @@ FAULTS = (
     ),
     *device_fault(
         "bmc-refuses",
-        set_behaviour("refuses"),
+        partial(set_behaviour, "refuses"),
         does="makes a node's BMC report the true power state, but reject every command",
         alone="A fencing account that has lost its privileges does not affect clients.",
         # Of a node without power it would say, truly, that it is off: then there is nothing to refuse.
@@ -244,7 +239,7 @@ FAULTS = (
     ),
     *device_fault(
         "bmc-slow",
-        set_behaviour("slow"),
+        partial(set_behaviour, "slow"),
         does="makes a node's BMC answer more slowly than any fencing timeout allows",
         alone="The cluster does not wait for a slow fencing device while no node has to be fenced.",
         loss=POWER,
@@ -257,8 +252,10 @@ FAULTS = (
     ),
     *device_fault(
         "bmc-unreachable",
-        block_with(
-            "bmc-unreachable", lambda target: (c for pair in hit_nodes(target) for c in from_the_other_side(*pair))
+        partial(
+            block,
+            "bmc-unreachable",
+            lambda target: (c for pair in hit_nodes(target) for c in from_the_other_side(*pair)),
         ),
         does="cuts a node's BMC off from the nodes in other sites, or from all other nodes if there is one site",
         alone="A failure of the BMCs' network does not affect clients.",
@@ -296,8 +293,8 @@ FAULTS = (
         does="cuts the links between the sites' nodes; the BMCs, the witness and the clients stay reachable",
         expect="the side with quorum powers off the other side's nodes, and provides the service",
         proves="If two sites can fence each other, exactly one site survives.",
-        apply=block_with(
-            "fence-race", lambda target: (cut for cluster in target.clusters for cut in between_nodes(cluster))
+        apply=partial(
+            block, "fence-race", lambda target: (cut for cluster in target.clusters for cut in between_nodes(cluster))
         ),
         heal=reconnect,
         heal_rank=HealRank.NETWORK,

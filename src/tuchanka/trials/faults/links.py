@@ -55,52 +55,44 @@ def _make_unlink_fault(network: NetworkName, *, expect: str, proves: str) -> Fau
 
 _cut = partial(cut_fault, unfit=needs_two_networks)
 FAULTS = (
-    replace(
-        _cut(
-            "client-network-outage",
-            "cluster",
-            partial(cut_network, "client"),
-            does=f"drops all packets of the nodes on the client network; {SWITCH_REBOOT_S:g} s in a trial",
-            expect="clients wait for the network, and there is no failover",
-            proves="No primary moves to a node that clients can't reach either.",
-            returns=waits_for_healing,
-        ),
+    _cut(
+        "client-network-outage",
+        "cluster",
+        partial(cut_network, "client"),
+        does=f"drops all packets of the nodes on the client network; {SWITCH_REBOOT_S:g} s in a trial",
+        expect="clients wait for the network, and there is no failover",
+        proves="No primary moves to a node that clients can't reach either.",
+        returns=waits_for_healing,
         gives_up="in order",
         hold_s=SWITCH_REBOOT_S,
     ),
-    replace(
-        _cut(
-            "crossed-networks",
-            "node",
-            cross_networks,
-            does="cuts a node off from the replication network, and the other nodes off from the client network",
-            expect="the nodes lose each other, and the side with quorum keeps a primary, which clients may not reach",
-            proves="Nodes that are left with different networks never write two histories.",
-            returns=waits_for_healing,
-            unsettled=True,
-        ),
+    _cut(
+        "crossed-networks",
+        "node",
+        cross_networks,
+        does="cuts a node off from the replication network, and the other nodes off from the client network",
+        expect="the nodes lose each other, and the side with quorum keeps a primary, which clients may not reach",
+        proves="Nodes that are left with different networks never write two histories.",
+        returns=waits_for_healing,
+        unsettled=True,
         hold_s=SWITCH_REBOOT_S,
     ),
-    replace(
-        _cut(
-            "cut-client-network",
-            "node",
-            partial(cut_network, "client"),
-            does="drops a node's packets on the client network; the link keeps its carrier",
-            expect="a primary hands over to a standby that still reaches the gateway",
-            proves="A silent failure of the client network is found, and the handover loses no commit.",
-        ),
+    _cut(
+        "cut-client-network",
+        "node",
+        partial(cut_network, "client"),
+        does="drops a node's packets on the client network; the link keeps its carrier",
+        expect="a primary hands over to a standby that still reaches the gateway",
+        proves="A silent failure of the client network is found, and the handover loses no commit.",
         gives_up="in order",
     ),
-    replace(
-        _cut(
-            "replication-network-outage",
-            "cluster",
-            partial(cut_network, "replication"),
-            does="drops all packets of the nodes on the replication network, like a rebooting switch",
-            expect="replication continues on the client network, and there is no failover",
-            proves="The loss of the replication network ends no session.",
-        ),
+    _cut(
+        "replication-network-outage",
+        "cluster",
+        partial(cut_network, "replication"),
+        does="drops all packets of the nodes on the replication network, like a rebooting switch",
+        expect="replication continues on the client network, and there is no failover",
+        proves="The loss of the replication network ends no session.",
         gives_up="in order",
     ),
     _make_unlink_fault(

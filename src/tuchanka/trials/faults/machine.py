@@ -7,7 +7,7 @@ from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together
 from tuchanka.machines.base import Machine, OwnClock, Panic, Pause, Power, Stall
 from tuchanka.trials.faults.conditions import needs_witness, survives
-from tuchanka.trials.faults.fault import Apply, Fault, HealRank, Target
+from tuchanka.trials.faults.fault import Fault, HealRank, Target
 
 
 def clocks(target: Target) -> list[OwnClock]:
@@ -27,18 +27,14 @@ YEARS_S = YEARS * 365.25 * 24 * HOUR_S
 RECONNECT = ["systemctl", "try-restart", "corosync-qdevice"]
 
 
-def step_by(seconds: float) -> Apply:
-    """Return the function that sets the clocks of a target's machines forward, or back."""
-
-    async def act(target: Target) -> float:
-        return min(await together(*(machine.step_clock(seconds) for machine in clocks(target))))
-
-    return act
+async def step_clocks(seconds: float, target: Target) -> float:
+    """Set the clocks of the target's machines forward or back; return the monotonic time of the first."""
+    return min(await together(*(machine.step_clock(seconds) for machine in clocks(target))))
 
 
 async def distrust_witness(target: Target) -> float:
     """Set the clocks before the certificates' validity, and reconnect to qnetd; return the monotonic time."""
-    when = await step_by(-YEARS_S)(target)
+    when = await step_clocks(-YEARS_S, target)
     await together(*(machine.run(RECONNECT) for machine in target.machines))
     return when
 
@@ -48,13 +44,9 @@ PPM = 83_300
 PERCENT = PPM / 10_000
 
 
-def skew_by(ppm: int) -> Apply:
-    """Return the function that lets the clocks of a target's machines run faster, or slower."""
-
-    async def act(target: Target) -> float:
-        return min(await together(*(machine.skew_clock(ppm) for machine in clocks(target))))
-
-    return act
+async def skew_clocks(ppm: int, target: Target) -> float:
+    """Let the clocks of the target's machines run faster or slower; return the monotonic time of the first."""
+    return min(await together(*(machine.skew_clock(ppm) for machine in clocks(target))))
 
 
 async def pause(target: Target) -> float:
@@ -111,14 +103,14 @@ _make_clock_fault = partial(
 FAULTS = (
     _make_clock_fault(
         name="clock-jump",
-        apply=step_by(HOUR_S),
+        apply=partial(step_clocks, HOUR_S),
         does="sets a machine's clock forward by an hour, and stops time synchronisation",
         expect="clients are not affected, because timeouts use the monotonic clock",
         proves="No timeout, promotion score or measurement depends on the time of day.",
     ),
     _make_clock_fault(
         name="clock-jump-back",
-        apply=step_by(-HOUR_S),
+        apply=partial(step_clocks, -HOUR_S),
         does="sets a machine's clock back by an hour, and stops time synchronisation",
         expect="clients are not affected; the timestamps in the machine's journal go backwards",
         proves="No timeout, promotion score or measurement depends on the time of day.",
@@ -135,7 +127,7 @@ FAULTS = (
     *(
         _make_clock_fault(
             name=name,
-            apply=skew_by(ppm),
+            apply=partial(skew_clocks, ppm),
             does=f"makes all clocks of a machine, including the monotonic clock, run {PERCENT:.1f} % too {way}",
             expect="clients are not affected, because every timeout has a larger margin",
             proves="A node is not declared dead while chronyd slews its clock.",

@@ -1,11 +1,12 @@
 """Faults of the network: links that are pulled, and traffic that doesn't arrive.
 
-Each partition is a function from a target to cuts: who can't hear whom. ``cutting`` makes the fault of it.
+Each partition is a function from a target to cuts: who can't hear whom. ``cut_fault`` makes the fault of it.
 """
 
 import asyncio
 import time
 from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import partial
 
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together
@@ -16,8 +17,8 @@ from tuchanka.topology.types import Cluster, Topology
 from tuchanka.trials.faults import conditions
 from tuchanka.trials.faults.conditions import serves, survives, survives_without_device
 from tuchanka.trials.faults.fault import (
-    Apply,
     Fault,
+    GivesUp,
     HealRank,
     Scope,
     Target,
@@ -55,13 +56,9 @@ def is_of(name: str, target: Target) -> bool:
     return not set(target.machine_names).isdisjoint(machines_of(target.deployment.topology, cluster, "node", hit))
 
 
-def block_with(name: str, cuts: Cuts) -> Apply:
-    """Return what puts these cuts in force, under the fault's name."""
-
-    async def block(target: Target) -> float:
-        return await target.deployment.provider.network.block(label(name, target), tuple(cuts(target)))
-
-    return block
+async def block(name: str, cuts: Cuts, target: Target) -> float:
+    """Put the cuts in force under the fault's name; return the monotonic time of that."""
+    return await target.deployment.provider.network.block(label(name, target), tuple(cuts(target)))
 
 
 async def set_link(target: Target, *, up: bool) -> float:
@@ -124,9 +121,9 @@ def hit_nodes(target: Target) -> list[tuple[Cluster, str]]:
     ]
 
 
-def packet_loss(percent: int) -> Cuts:
+def lose_packets(percent: int, target: Target) -> tuple[Cut, ...]:
     """Return the cuts that lose a share of everything from and to the machines of a target."""
-    return lambda target: both_ways(target.machine_names, outside(target), loss_percent=percent)
+    return both_ways(target.machine_names, outside(target), loss_percent=percent)
 
 
 def around_each(target: Target) -> tuple[Cut, ...]:
@@ -209,6 +206,8 @@ def cut_fault(
     unfit: Callable[[Cluster], str] = fits_all,
     predicts: Reaction | None = None,
     unsettled: bool = False,
+    gives_up: GivesUp = "by vote",
+    hold_s: float = 0.0,
 ) -> Fault:
     """Return the fault that puts these cuts in force.
 
@@ -222,14 +221,15 @@ def cut_fault(
         does=does,
         expect=expect,
         proves=proves,
-        apply=block_with(name, cuts),
+        apply=partial(block, name, cuts),
         heal=reconnect,
         heal_rank=HealRank.NETWORK,
         returns=returns,
         unfit=unfit,
         predicts=predicts,
-        gives_up="by vote",
+        gives_up=gives_up,
         exempt=("daemons", "bystanders") if unsettled else (),
+        hold_s=hold_s,
     )
 
 
@@ -372,7 +372,7 @@ FAULTS = (
     cut_fault(
         "heavy-packet-loss",
         "node",
-        packet_loss(HEAVY_LOSS_PERCENT),
+        partial(lose_packets, HEAVY_LOSS_PERCENT),
         does=f"drops {HEAVY_LOSS_PERCENT} % of a node's packets in each direction, so half of all round trips fail",
         expect="writes are slow, or stop until the healing; the cluster's membership may change repeatedly",
         proves="Heavy packet loss violates no guarantee, and the cluster becomes healthy again afterwards.",
@@ -402,19 +402,14 @@ FAULTS = (
         heal_rank=HealRank.NETWORK,
         gives_up="by vote",
     ),
-    Fault(
-        name="network-outage",
-        family="network",
-        scope="cluster",
-        needs=(Traffic,),
+    cut_fault(
+        "network-outage",
+        "cluster",
+        around_each,
         does=f"drops all packets to and from every node, like a rebooting switch; {SWITCH_REBOOT_S:g} s in a trial",
         expect="every node loses quorum and stops serving; with automatic rejoin, the cluster then starts by itself",
         proves="An outage of the whole network loses no guaranteed commit, and leaves one primary.",
-        apply=block_with("network-outage", around_each),
-        heal=reconnect,
-        heal_rank=HealRank.NETWORK,
         returns=waits_for_healing,
-        gives_up="by vote",
         hold_s=SWITCH_REBOOT_S,
     ),
     cut_fault(
@@ -440,7 +435,7 @@ FAULTS = (
     cut_fault(
         "packet-loss",
         "node",
-        packet_loss(LOSS_PERCENT),
+        partial(lose_packets, LOSS_PERCENT),
         does=f"drops {LOSS_PERCENT} % of a node's packets in each direction",
         expect="writes are slower, and there is no failover",
         proves="The cluster's timeouts tolerate moderate packet loss.",

@@ -2,8 +2,9 @@
 
 import json
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Literal
 
 from tuchanka.base.errors import MachineError
@@ -270,19 +271,13 @@ async def signal(machine: Node, verb: Verb, chosen: tuple[Processes, ...]) -> fl
     return time.monotonic() - float(done.stdout.split()[1])
 
 
-def send_signal(verb: Verb, program: Program) -> Callable[[Spot], Awaitable[float]]:
-    """Return the function that does it on every machine of a target, and says when the first was hit."""
-
-    async def act(target: Spot) -> float:
-        moments = await together(*(signal(machine, verb, program.processes(target)) for machine in target.machines))
-        hits = [moment for moment in moments if moment is not None]
-        if not hits:
-            raise MachineError(
-                f"no process to {verb}: {program.what}", where=target.name, hint="choose another target"
-            )
-        return min(hits)
-
-    return act
+async def send_signal(verb: Verb, program: Program, target: Spot) -> float:
+    """Signal the program on every machine of the target; return the monotonic time of the first signal."""
+    moments = await together(*(signal(machine, verb, program.processes(target)) for machine in target.machines))
+    hits = [moment for moment in moments if moment is not None]
+    if not hits:
+        raise MachineError(f"no process to {verb}: {program.what}", where=target.name, hint="choose another target")
+    return min(hits)
 
 
 async def wake(target: Target) -> None:
@@ -310,7 +305,7 @@ def _fault(program: Program, verb: Literal["kill", "freeze"]) -> Fault:
         does=f"sends {by} to {program.what}",
         expect=expected.words,
         proves=program.proves,
-        apply=send_signal(verb, program),
+        apply=partial(send_signal, verb, program),
         heal=wake,
         heal_rank=HealRank.PROCESSES,
         role=program.role,

@@ -3,15 +3,15 @@
 import os
 import shlex
 import time
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Sequence
+from functools import partial
 
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.base.runner import Runner
 from tuchanka.base.system_paths import PATHS
 from tuchanka.base.waiting import together
 from tuchanka.machines.base import Machine, Power, make_ready
-from tuchanka.trials.faults.fault import Apply, Fault, HealRank, Target
+from tuchanka.trials.faults.fault import Fault, HealRank, Target
 
 # Units of the machine's own systemd: they outlive the command that started them, and can be found again.
 UNITS = ("tuchanka-fork-bomb", "tuchanka-memory", "tuchanka-cpu")
@@ -39,55 +39,36 @@ for thread in glob.glob("/proc/[0-9]*/task/*"):
 FEED = confine("range(os.cpu_count())")
 
 
-@dataclass(frozen=True, slots=True)
-class Unit:
-    """What systemd is to run: the unit's name, its properties, the command."""
+async def start_unit(name: str, properties: Sequence[str], command: Sequence[str], target: Target) -> float:
+    """Run a command as a unit of systemd on every machine of the target; return when the first one ran."""
+    # Dollars in the command are perl's and the shell's, not systemd's.
+    options = [f"--unit={name}", "--collect", "--quiet", "--service-type=exec", "--expand-environment=no"]
+    options += [f"--property={text}" for text in (*properties, "KillSignal=SIGKILL")]
 
-    name: str
-    properties: tuple[str, ...]
-    command: tuple[str, ...]
+    async def on_machine(machine: Machine) -> float:
+        await machine.run(["systemd-run", *options, "--", *command], timeout=STOP_S)
+        return time.monotonic()
 
-
-def start(of: Callable[[Target], Unit]) -> Apply:
-    """Return the function that starts the unit on every machine of a target, and says when the first one ran."""
-
-    async def act(target: Target) -> float:
-        unit = of(target)
-
-        async def on_machine(machine: Machine) -> float:
-            properties = [f"--property={text}" for text in (*unit.properties, "KillSignal=SIGKILL")]
-            # Dollars in the command are perl's and the shell's, not systemd's.
-            how = ["--collect", "--quiet", "--service-type=exec", "--expand-environment=no"]
-            options = [f"--unit={unit.name}", *how, *properties]
-            await machine.run(["systemd-run", *options, "--", *unit.command], timeout=STOP_S)
-            return time.monotonic()
-
-        return min(await together(*(on_machine(machine) for machine in target.machines)))
-
-    return act
+    return min(await together(*(on_machine(machine) for machine in target.machines)))
 
 
-def fill(disk: str) -> Apply:
-    """Return the function that fills a disk of every machine of a target, and says when the first one was full."""
+async def fill(disk: str, target: Target) -> float:
+    """Fill a disk of every machine of the target; return the monotonic time at which the first was full."""
+    host = os.statvfs(target.deployment.path)
 
-    async def act(target: Target) -> float:
-        host = os.statvfs(target.deployment.path)
+    async def on_machine(machine: Machine) -> float:
+        size = await machine.run(["stat", "--file-system", "--format=%b %S", DISKS[disk]])
+        blocks, block_size = (int(number) for number in size.stdout.split())
+        if blocks * block_size == host.f_blocks * host.f_frsize:
+            raise DeploymentError(
+                f"its {disk} disk has no size limit: filling it would fill this host's disk",
+                where=machine.name,
+                hint="recreate the lab with 'tuchanka destroy' and 'tuchanka up'",
+            )
+        await machine.run(["sh", "-c", _fill_script(f"{DISKS[disk]}/{FILLER}")], timeout=FILL_S)
+        return time.monotonic()
 
-        async def on_machine(machine: Machine) -> float:
-            size = await machine.run(["stat", "--file-system", "--format=%b %S", DISKS[disk]])
-            blocks, block_size = (int(number) for number in size.stdout.split())
-            if blocks * block_size == host.f_blocks * host.f_frsize:
-                raise DeploymentError(
-                    f"its {disk} disk has no size limit: filling it would fill this host's disk",
-                    where=machine.name,
-                    hint="recreate the lab with 'tuchanka destroy' and 'tuchanka up'",
-                )
-            await machine.run(["sh", "-c", _fill_script(f"{DISKS[disk]}/{FILLER}")], timeout=FILL_S)
-            return time.monotonic()
-
-        return min(await together(*(on_machine(machine) for machine in target.machines)))
-
-    return act
+    return min(await together(*(on_machine(machine) for machine in target.machines)))
 
 
 def _fill_script(path: str) -> str:
@@ -160,6 +141,12 @@ EAT_MEMORY = (
 )
 
 
+async def exhaust_memory(target: Target) -> float:
+    """Fill as much memory as the topology gives a machine; return when the first machine began."""
+    size = str(target.deployment.topology.limits.memory_bytes)
+    return await start_unit(UNITS[1], (), ("sh", "-c", EAT_MEMORY, "eat", size), target)
+
+
 FAULTS = (
     Fault(
         name="cpu-starved",
@@ -169,7 +156,7 @@ FAULTS = (
         does="restricts a machine to one core, and starts 100 busy processes on that core",
         expect="the service is slow, or a monitor times out and the node is recovered or fenced",
         proves="An overloaded node causes neither repeated failovers nor an indefinite outage.",
-        apply=start(lambda _: Unit(UNITS[2], ("TasksMax=infinity",), ("python3", "-c", STARVE))),
+        apply=partial(start_unit, UNITS[2], ("TasksMax=infinity",), ("python3", "-c", STARVE)),
         heal=heal,
         heal_rank=HealRank.RESOURCES,
     ),
@@ -181,7 +168,7 @@ FAULTS = (
         does="fills the data disk completely",
         expect="the monitor's test write fails, and the primary moves to another node",
         proves="A primary that cannot write is replaced by a standby.",
-        apply=fill("data"),
+        apply=partial(fill, "data"),
         heal=empty_disks,
         heal_rank=None,
         predicts="move",
@@ -195,7 +182,7 @@ FAULTS = (
         does="forks processes until the machine reaches its process limit",
         expect="the monitor cannot start and fails, and the node is fenced",
         proves="A node that responds but cannot start processes is fenced.",
-        apply=start(lambda _: Unit(UNITS[0], ("TasksMax=infinity", "Nice=19"), ("perl", "-e", FORK_BOMB))),
+        apply=partial(start_unit, UNITS[0], ("TasksMax=infinity", "Nice=19"), ("perl", "-e", FORK_BOMB)),
         heal=heal,
         heal_rank=HealRank.RESOURCES,
         predicts="failed stop",
@@ -208,12 +195,7 @@ FAULTS = (
         does="keeps all memory of a machine filled with files that belong to no process",
         expect="the OOM killer kills PostgreSQL or a cluster daemon; the node recovers or is fenced",
         proves="The cluster recovers or fails over, whichever process the OOM killer chooses.",
-        # Up to what the topology gives a machine.
-        apply=start(
-            lambda target: Unit(
-                UNITS[1], (), ("sh", "-c", EAT_MEMORY, "eat", str(target.deployment.topology.limits.memory_bytes))
-            )
-        ),
+        apply=exhaust_memory,
         heal=heal,
         heal_rank=HealRank.RESOURCES,
     ),
@@ -225,7 +207,7 @@ FAULTS = (
         does="fills the system disk completely",
         expect="clients are not affected, because PostgreSQL and the cluster software keep running",
         proves="PostgreSQL stays in service without space for logs and temporary files.",
-        apply=fill("root"),
+        apply=partial(fill, "root"),
         heal=empty_disks,
         heal_rank=None,
         predicts="unnoticed",

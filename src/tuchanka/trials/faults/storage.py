@@ -1,9 +1,9 @@
 """Faults of storage: data that is lost, can't be written, or is wrong, and a disk that hangs."""
 
 import time
+from functools import partial
 
 from tuchanka.base.errors import DeploymentError, MachineError
-from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together, wait_until
 from tuchanka.machines.base import DiskFaults, DiskHang, Machine, Power
@@ -11,7 +11,7 @@ from tuchanka.node.postgres.psql import psql
 from tuchanka.topology.instance import Instance
 from tuchanka.trials.faults.conditions import survives
 from tuchanka.trials.faults.etcd import DATA_LOST, DISK_SLOW
-from tuchanka.trials.faults.fault import Apply, Fault, HealRank, Target
+from tuchanka.trials.faults.fault import Fault, HealRank, Target
 from tuchanka.trials.faults.marks import has_mark, mark, unmark
 from tuchanka.trials.faults.resources import DISKS
 
@@ -35,31 +35,24 @@ chattr -i "$1"
 WRITES = 'touch "$1"/.written && rm "$1"/.written'
 
 
-def copies(target: Target, machine: Machine) -> tuple[tuple[Instance, InstancePaths], ...]:
-    """Return the instances that are meant on a machine, with their folders: the target's, or all that it keeps."""
-    topology = target.deployment.topology
+def list_instances(target: Target, machine: Machine) -> list[Instance]:
+    """Return the instances that are meant on a machine: the target's, or all that have a copy there."""
     if target.instance is not None:
-        kept: tuple[Instance, ...] = (target.instance,)
-    else:
-        kept = tuple(
-            instance for instance in topology.cluster_of(machine.name).instances if machine.name in instance.nodes
-        )
-    return tuple((instance, instance.paths) for instance in kept)
+        return [target.instance]
+    cluster = target.deployment.topology.cluster_of(machine.name)
+    return [instance for instance in cluster.instances if machine.name in instance.nodes]
 
 
-def on_data(command: str) -> Apply:
-    """Return the function that runs a shell command on the data directories (``"$@"``), and says when."""
+async def run_on_data(command: str, target: Target) -> float:
+    """Run a shell command on the target's data directories (``"$@"``); return the monotonic time of the first."""
 
-    async def act(target: Target) -> float:
-        async def on_machine(machine: Machine) -> float:
-            folders = [paths.data for _, paths in copies(target, machine)]
-            started = time.monotonic()
-            await machine.run(["sh", "-c", command, "data", *folders])
-            return started
+    async def on_machine(machine: Machine) -> float:
+        folders = [instance.paths.data for instance in list_instances(target, machine)]
+        started = time.monotonic()
+        await machine.run(["sh", "-c", command, "data", *folders])
+        return started
 
-        return min(await together(*(on_machine(machine) for machine in target.machines)))
-
-    return act
+    return min(await together(*(on_machine(machine) for machine in target.machines)))
 
 
 async def ask(machine: Machine, instance: Instance, sql: str, *, check: bool = True) -> tuple[int, str]:
@@ -93,8 +86,8 @@ async def heal(target: Target) -> None:
         if await machine.power_state() == "off":
             return
         await machine.wait_ready()  # a fault may have reset it
-        for instance, paths in copies(target, machine):
-            await machine.run(["sh", "-c", WRITABLE, "writable", paths.data])
+        for instance in list_instances(target, machine):
+            await machine.run(["sh", "-c", WRITABLE, "writable", instance.paths.data])
             try:
                 primary = await primary_machine(target, machine, instance)
             except DeploymentError:
@@ -173,7 +166,7 @@ async def corrupt(target: Target) -> float:
     """
     moments: list[float] = []
     for machine in target.machines:
-        for instance, paths in copies(target, machine):
+        for instance in list_instances(target, machine):
             await ask(await primary_machine(target, machine, instance), instance, MAKE_TABLE)
 
             async def has_replayed(machine: Machine = machine, instance: Instance = instance) -> bool:
@@ -183,9 +176,8 @@ async def corrupt(target: Target) -> float:
             # On a standby this is a restartpoint, and it needs the primary's checkpoint, which has just been.
             await ask(machine, instance, "CHECKPOINT")
             _, path = await ask(machine, instance, WHERE)
-            damage = (
-                f"dd if=/dev/urandom of='{paths.data}/{path}' bs=8192 seek=1 count=1 conv=notrunc,fsync status=none"
-            )
+            file = f"{instance.paths.data}/{path}"
+            damage = f"dd if=/dev/urandom of='{file}' bs=8192 seek=1 count=1 conv=notrunc,fsync status=none"
             mark(target.deployment, CORRUPTED, f"{machine.name}.{instance.name}")
             await machine.run(["sh", "-c", damage])
             moments.append(time.monotonic())
@@ -250,7 +242,7 @@ FAULTS = (
         does="deletes the data directory while PostgreSQL is running",
         expect="the monitor's test write fails, and the primary moves to another node",
         proves="A primary without a data directory is replaced, and its node can be restored.",
-        apply=on_data(DELETE),
+        apply=partial(run_on_data, DELETE),
         heal=heal,
         heal_rank=HealRank.DATA,
         predicts="move",
@@ -265,7 +257,7 @@ FAULTS = (
         expect="PostgreSQL's writes and the monitor's test write fail, and the primary moves to another node",
         proves="Read-only storage is detected, even if the server can still answer queries.",
         # The first pass fails if a file vanishes under it. After that pass, no file can.
-        apply=on_data('{ chattr -Rf +i "$@" || chattr -R +i "$@"; } && sync "$@"'),
+        apply=partial(run_on_data, '{ chattr -Rf +i "$@" || chattr -R +i "$@"; } && sync "$@"'),
         heal=heal,
         heal_rank=HealRank.DATA,
         predicts="move",

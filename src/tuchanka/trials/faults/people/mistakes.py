@@ -5,6 +5,7 @@ Each is a few shell scripts on the nodes of an instance, and one that takes them
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from time import monotonic
 from typing import Literal
@@ -25,7 +26,7 @@ from tuchanka.topology.instance import Instance
 from tuchanka.topology.traits import StackName
 from tuchanka.topology.types import Cluster
 from tuchanka.trials.faults.conditions import needs_standby, survives
-from tuchanka.trials.faults.fault import Apply, Fault, Heal, HealRank, Target, comes_back, waits_for_healing
+from tuchanka.trials.faults.fault import Fault, HealRank, Target, comes_back, waits_for_healing
 from tuchanka.trials.faults.inside import text_of
 from tuchanka.trials.faults.marks import has_mark, mark, unmark
 from tuchanka.trials.faults.power import power_off, power_on
@@ -110,50 +111,42 @@ def _instances(target: Target, cluster: Cluster) -> tuple[Instance, ...]:
     )
 
 
-def _apply(mistake: Mistake, *, lose_primary: bool) -> Apply:
-    async def act(target: Target) -> float:
-        moments = []
+async def _apply(mistake: Mistake, target: Target, *, lose_primary: bool) -> float:
+    """Make the mistake, and with ``lose_primary`` cut the power next; return when the fault took effect."""
+    moments = []
+    for cluster in target.clusters:
+        mark(target.deployment, mistake.name, cluster.name)
+        for instance in _instances(target, cluster):
+            moments.append(await _do(target, cluster, instance, mistake))
+            if mistake.switches:
+                moments.append(
+                    (await switch_over(target.deployment, cluster, instance, Silent(), measure=False)).began
+                )
+    return await power_off(target) if lose_primary else moments[-1] if mistake.switches else min(moments)
+
+
+async def _undo(mistake: Mistake, target: Target) -> None:
+    """Take the mistake back on every node that is on, in each cluster that is marked for it."""
+    for cluster in target.clusters:
+        if not has_mark(target.deployment, mistake.name, cluster.name):
+            continue
+        for instance in cluster.instances:
+            for node in instance.nodes:
+                machine = target.deployment.machine(node)
+                if await machine.power_state() == "on":
+                    await machine.wait_ready()
+                    await run_script(target, node, instance, mistake.undo)
+        unmark(target.deployment, mistake.name, cluster.name)
+
+
+async def _restore_and_undo(mistake: Mistake, target: Target) -> None:
+    """Power the lost primary on, restore it if the mistake outlasts that, and take the mistake back."""
+    await power_on(target)
+    if mistake.outlasts:
         for cluster in target.clusters:
-            mark(target.deployment, mistake.name, cluster.name)
-            for instance in _instances(target, cluster):
-                moments.append(await _do(target, cluster, instance, mistake))
-                if mistake.switches:
-                    moments.append(
-                        (await switch_over(target.deployment, cluster, instance, Silent(), measure=False)).began
-                    )
-        return await power_off(target) if lose_primary else moments[-1] if mistake.switches else min(moments)
-
-    return act
-
-
-def _undo(mistake: Mistake) -> Heal:
-    async def undo(target: Target) -> None:
-        for cluster in target.clusters:
-            if not has_mark(target.deployment, mistake.name, cluster.name):
-                continue
-            for instance in cluster.instances:
-                for node in instance.nodes:
-                    machine = target.deployment.machine(node)
-                    if await machine.power_state() == "on":
-                        await machine.wait_ready()
-                        await run_script(target, node, instance, mistake.undo)
-            unmark(target.deployment, mistake.name, cluster.name)
-
-    return undo
-
-
-def _restore_and_undo(mistake: Mistake) -> Heal:
-    undo = _undo(mistake)
-
-    async def heal(target: Target) -> None:
-        await power_on(target)
-        if mistake.outlasts:
-            for cluster in target.clusters:
-                target.record(RestoreStarted(monotonic(), target.trial, target.name))
-                await bring_up(target.deployment, cluster, Silent())
-        await undo(target)
-
-    return heal
+            target.record(RestoreStarted(monotonic(), target.trial, target.name))
+            await bring_up(target.deployment, cluster, Silent())
+    await _undo(mistake, target)
 
 
 def _alone(mistake: Mistake) -> Fault:
@@ -166,8 +159,8 @@ def _alone(mistake: Mistake) -> Fault:
         does=mistake.does,
         expect=mistake.alone,
         proves=mistake.proves,
-        apply=_apply(mistake, lose_primary=False),
-        heal=_undo(mistake),
+        apply=partial(_apply, mistake, lose_primary=False),
+        heal=partial(_undo, mistake),
         heal_rank=HealRank.CLUSTER,
         returns=waits_for_healing if mistake.stale or mistake.halts else comes_back,
         unfit=needs_standby,
@@ -187,8 +180,8 @@ def _then_primary(mistake: Mistake) -> Fault:
         does=f"{mistake.does}; then cuts the primary's power",
         expect=mistake.then_primary,
         proves=mistake.proves,
-        apply=_apply(mistake, lose_primary=True),
-        heal=_restore_and_undo(mistake),
+        apply=partial(_apply, mistake, lose_primary=True),
+        heal=partial(_restore_and_undo, mistake),
         heal_rank=None,
         returns=waits_for_healing if mistake.blocks else survives,
         unfit=needs_standby,

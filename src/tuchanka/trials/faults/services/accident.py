@@ -20,7 +20,7 @@ from tuchanka.trials.faults.fault import Fault, HealRank, Target
 from tuchanka.trials.faults.marks import has_mark, mark, unmark
 from tuchanka.trials.faults.services.archive import wait_for_backup
 from tuchanka.trials.faults.services.servers import machines_on
-from tuchanka.trials.faults.storage import ask, copies, primary_machine
+from tuchanka.trials.faults.storage import ask, list_instances, primary_machine
 
 NAME, PORT = "accident", 5499
 # Each row is a commit of its own. They are written for about four seconds: some on either side of the time.
@@ -57,7 +57,7 @@ async def have_accident(target: Target) -> float:
         [
             await _delete_and_restore(target, machine, instance)
             for machine in target.machines
-            for instance, _ in copies(target, machine)
+            for instance in list_instances(target, machine)
         ]
     )
 
@@ -98,7 +98,7 @@ async def forget(target: Target) -> None:
     for machine in await machines_on(
         machine for machine in target.machines if has_mark(deployment, NAME, machine.name)
     ):
-        for instance, _ in copies(target, machine):
+        for instance in list_instances(target, machine):
             await archive.discard_aside(deployment, instance, machine.name, Silent())
             await ask(await primary_machine(target, machine, instance), instance, DROP)
         unmark(deployment, NAME, machine.name)

@@ -28,7 +28,7 @@ from tuchanka.trials.faults.marks import has_mark, mark, unmark
 from tuchanka.trials.faults.power import power_off, power_on
 from tuchanka.trials.faults.resources import empty_disks, fill
 from tuchanka.trials.faults.services.servers import NEEDS, apply_script, heal_script, machines_on, that_run
-from tuchanka.trials.faults.storage import ask, copies, on_data, primary_machine
+from tuchanka.trials.faults.storage import ask, list_instances, primary_machine, run_on_data
 
 BACKUP_S = 180.0
 
@@ -98,7 +98,7 @@ async def stay_away(target: Target) -> float:
     """Power off a standby, and write until the primary has removed the WAL it needs; return the power cut's time."""
     cut_at = await power_off(target)
     for machine in target.machines:
-        for instance, _ in copies(target, machine):
+        for instance in list_instances(target, machine):
             await outrun(await primary_machine(target, machine, instance), instance, machine.name)
     return cut_at
 
@@ -213,7 +213,7 @@ async def store_then_primary(target: Target) -> float:
     """Power off the archive store, switch WAL, then power off the primary; return the time of that power cut."""
     await store_of(target).power_off()
     for machine in target.machines:
-        for instance, _ in copies(target, machine):
+        for instance in list_instances(target, machine):
             # A standby refuses it, and nothing waits there.
             await ask(machine, instance, SWITCH, check=False)
     await asyncio.sleep(WITHOUT_STORE_S)
@@ -252,7 +252,7 @@ async def lose_everything(target: Target) -> float:
         await asyncio.sleep(min(timeout, MOST_S))
         mark(target.deployment, TOTAL_LOSS, cluster.name)
     # All instances: a cluster of which a copy is left isn't lost.
-    lost_at = await on_data(LOSE)(replace(target, instance=None))
+    lost_at = await run_on_data(LOSE, replace(target, instance=None))
     for cluster in target.clusters:
         for instance in cluster.instances:
             target.record(CopiesLost(lost_at, instance.name, timeout))
@@ -267,7 +267,7 @@ async def bring_back(target: Target) -> None:
             continue
         nodes = replace(target, machines=tuple(deployment.nodes(cluster)), instance=None)
         await together(*map(make_ready, nodes.machines))
-        await on_data(DELETE)(nodes)
+        await run_on_data(DELETE, nodes)
         target.record(RestoreStarted(time.monotonic(), target.trial, cluster.name))
         with contextlib.suppress(RestoreRefused):  # the loss was cut short: a copy is left
             await recover_from_archive(deployment, await plan_total_loss(deployment, cluster, Silent()), Silent())
@@ -314,15 +314,15 @@ FAULTS = (
     ),
     _make_store_fault(
         name="store-forbidden",
-        apply=apply_script(REVOKE),
-        heal=heal_script(STORE, ALLOW),
+        apply=partial(apply_script, REVOKE),
+        heal=partial(heal_script, STORE, ALLOW),
         heal_rank=HealRank.PROCESSES,
         does="changes the store's secret key, so that the store rejects every request",
         proves="A revoked S3 key stops only the archiving, which resumes when the key is valid again.",
     ),
     _make_store_fault(
         name="store-full",
-        apply=fill("data"),
+        apply=partial(fill, "data"),
         heal=empty_disks,
         heal_rank=None,
         does="fills the store's data disk completely",
@@ -368,8 +368,8 @@ FAULTS = (
     ),
     _make_store_fault(
         name="store-slow",
-        apply=apply_script(SLOW),
-        heal=heal_script(STORE, FAST),
+        apply=partial(apply_script, SLOW),
+        heal=partial(heal_script, STORE, FAST),
         heal_rank=HealRank.RESOURCES,
         does=f"limits the store's outgoing traffic to {RATE}/s, so that each response takes seconds",
         proves="Every request to a very slow archive times out, and does not affect clients.",

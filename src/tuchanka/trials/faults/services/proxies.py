@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from tuchanka.topology.network import PROXY
-from tuchanka.trials.faults.services.servers import Failure, failures
+from tuchanka.trials.faults.services.servers import FREEZE, WAKE, Failure, failures
 
 UNITS = "'proxy-haproxy@*' 'proxy-pgbouncer@*'"
 KILLED = Failure(
@@ -15,14 +15,13 @@ KILLED = Failure(
 HUNG = Failure(
     "proxy-hung",
     "freezes HAProxy and PgBouncer on one machine, so that connections are accepted but never answered",
-    f"systemctl kill --signal=STOP {UNITS}\n",
+    FREEZE.format(UNITS),
     "A proxy is no single point of failure.",
 )
 EXPECT = "the proxy's sessions end or hang, and clients reconnect; the cluster is not affected"
-WAKE = f"systemctl kill --signal=CONT {UNITS} 2> /dev/null || true\n"
 
 FAULTS = tuple(
     replace(fault, predicts=None, exempt=("unhindered",))
-    for fault in failures(PROXY, WAKE, EXPECT, KILLED, HUNG)
+    for fault in failures(PROXY, WAKE.format(UNITS), EXPECT, KILLED, HUNG)
     if fault.scope == "service"
 )

@@ -3,6 +3,7 @@
 import time
 from collections.abc import Iterable
 from dataclasses import dataclass
+from functools import partial
 
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together
@@ -11,7 +12,7 @@ from tuchanka.machines.systems import LAB_SYSTEM
 from tuchanka.services.zabbix.names import ZABBIX
 from tuchanka.topology.types import DIRECTORY, KDC
 from tuchanka.trials.faults.conditions import survives
-from tuchanka.trials.faults.fault import Apply, Fault, Heal, HealRank, Target
+from tuchanka.trials.faults.fault import Fault, Heal, HealRank, Target
 from tuchanka.trials.faults.power import power_off, power_on
 
 NEEDS = (Runner, Power)
@@ -43,22 +44,14 @@ async def run_on_all(machines: Iterable[Machine], script: str) -> float:
     return time.monotonic()
 
 
-def apply_script(script: str) -> Apply:
-    """Return what has the machines of a target run a script."""
-
-    async def act(target: Target) -> float:
-        return await run_on_all(target.machines, script)
-
-    return act
+async def apply_script(script: str, target: Target) -> float:
+    """Run a script on the machines of the target; return the monotonic time of its end."""
+    return await run_on_all(target.machines, script)
 
 
-def heal_script(service: str, script: str) -> Heal:
-    """Return what has those machines of a target run a script that run the service."""
-
-    async def act(target: Target) -> None:
-        await run_on_all(await that_run(service, target), script)
-
-    return act
+async def heal_script(service: str, script: str, target: Target) -> None:
+    """Run a script on those machines of the target that run the service."""
+    await run_on_all(await that_run(service, target), script)
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +69,7 @@ def failures(service: str, correct: str, expect: str, *ways: Failure) -> tuple[F
 
     The script ``correct`` takes back any of them, and is safe where the service runs.
     """
-    heal = heal_script(service, correct)
+    heal = partial(heal_script, service, correct)
 
     async def heal_both(target: Target) -> None:
         await run_on_all(all_that_run(service, target), correct)
@@ -96,7 +89,7 @@ def _alone(way: Failure, expect: str, heal: Heal) -> Fault:
         does=way.does,
         expect=expect,
         proves=way.proves,
-        apply=apply_script(way.script),
+        apply=partial(apply_script, way.script),
         heal=heal,
         heal_rank=HealRank.PROCESSES,
         predicts="unnoticed",
@@ -125,22 +118,8 @@ def _then_primary(way: Failure, service: str, heal: Heal) -> Fault:
     )
 
 
-def _stop(unit: str) -> str:
-    return f"systemctl stop {unit}\n"
-
-
-def _freeze(unit: str) -> str:
-    return f"systemctl kill --signal=STOP {unit}\n"
-
-
-def _wake(unit: str) -> str:
-    return f"systemctl kill --signal=CONT {unit} 2> /dev/null || true\n"
-
-
-def _start(unit: str) -> str:
-    return f"systemctl start {unit}\n"
-
-
+STOP, START = "systemctl stop {}\n", "systemctl start {}\n"
+FREEZE, WAKE = "systemctl kill --signal=STOP {}\n", "systemctl kill --signal=CONT {} 2> /dev/null || true\n"
 SLAPD, KRB5_KDC, ZABBIX_SERVER = "slapd.service", "krb5-kdc.service", "zabbix-server.service"
 SKEW_DROP_IN = f"/run/systemd/system/{KRB5_KDC}.d/skew.conf"
 # Twice what Kerberos bears by default.
@@ -163,35 +142,35 @@ fi
 FAULTS = (
     *failures(
         DIRECTORY,
-        _wake(SLAPD) + _start(SLAPD),
+        WAKE.format(SLAPD) + START.format(SLAPD),
         "logins with an LDAP password fail; other clients are not affected",
         Failure(
             "directory-off",
             "stops the LDAP directory",
-            _stop(SLAPD),
+            STOP.format(SLAPD),
             "Only LDAP password logins depend on the LDAP directory, and no role is dropped while it is down.",
         ),
         Failure(
             "directory-hung",
             "freezes the LDAP directory, so that connections are accepted but never answered",
-            _freeze(SLAPD),
+            FREEZE.format(SLAPD),
             "A login that waits for the LDAP directory times out.",
         ),
     ),
     *failures(
         KDC,
-        _wake(KRB5_KDC) + UNSKEW + _start(KRB5_KDC),
+        WAKE.format(KRB5_KDC) + UNSKEW + START.format(KRB5_KDC),
         "clients are not affected; standbys use their tickets for a day, and then their password",
         Failure(
             "kdc-off",
             "stops the KDC",
-            _stop(KRB5_KDC),
+            STOP.format(KRB5_KDC),
             "Replication and applications continue without the Kerberos KDC.",
         ),
         Failure(
             "kdc-hung",
             "freezes the KDC, so that requests are never answered",
-            _freeze(KRB5_KDC),
+            FREEZE.format(KRB5_KDC),
             "Replication and applications do not wait for an unresponsive Kerberos KDC.",
         ),
         Failure(
@@ -203,12 +182,12 @@ FAULTS = (
     ),
     *failures(
         ZABBIX,
-        _start(ZABBIX_SERVER),
+        START.format(ZABBIX_SERVER),
         "clients are not affected; Zabbix sends no notifications, which 'tuchanka alarms' reports",
         Failure(
             "monitor-off",
             "stops the Zabbix server",
-            _stop(ZABBIX_SERVER),
+            STOP.format(ZABBIX_SERVER),
             "The cluster does not depend on its monitoring server.",
         ),
     ),
