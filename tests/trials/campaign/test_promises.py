@@ -5,7 +5,7 @@ from tuchanka.topology.failover import Fencing
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.load import load
 from tuchanka.topology.types import Cluster
-from tuchanka.trials.campaign.promises import instances_of, keeps_commits, keeps_reads, promises
+from tuchanka.trials.campaign.promises import keeps_commits, keeps_reads, promises
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.fault import Fault
 
@@ -155,11 +155,6 @@ def test_what_services_promise_comes_last_and_a_fault_exempts_from_it_too() -> N
 
     assert list(made(POWER_OFF).items())[-1] == ("archived", "krogan2 is archived")
     assert "archived" not in made(replace(POWER_OFF, exempt=("archived",)))
-
-
-def test_instances_of_a_cluster() -> None:
-    one = TOPOLOGY.cluster("tuchanka1")
-    assert instances_of(one) == {"krogan1a": ["tuchanka1a", "tuchanka1b"], "krogan1b": ["tuchanka1a", "tuchanka1b"]}
 
 
 def test_where_the_votes_decide_any_node_may_be_fenced_and_a_paused_machine_goes_on_for_a_moment() -> None:

@@ -243,7 +243,7 @@ class Connection:
             request.start()
             step = pq.PollingStatus.WRITING
             while step in {pq.PollingStatus.READING, pq.PollingStatus.WRITING}:
-                await _ready(request.socket, write=step == pq.PollingStatus.WRITING)
+                await wait_for_socket(request.socket, write=step == pq.PollingStatus.WRITING)
                 step = pq.PollingStatus(request.poll())
         finally:
             request.finish()
@@ -252,10 +252,10 @@ class Connection:
         result: pq.abc.PGresult | None = None
         try:
             while self.pg.flush():
-                await _ready(self.pg.socket, write=True)
+                await wait_for_socket(self.pg.socket, write=True)
             while True:
                 while self.pg.is_busy():
-                    await _ready(self.pg.socket)
+                    await wait_for_socket(self.pg.socket)
                     self.pg.consume_input()
                 following = self.pg.get_result()
                 if following is None:
@@ -365,7 +365,7 @@ async def _open(target: Target, attempt: Attempt, address: str, place: str) -> C
         async with Deadline(most_s):
             while step in {pq.PollingStatus.READING, pq.PollingStatus.WRITING}:
                 was_accepted |= step == pq.PollingStatus.READING
-                await _ready(pg.socket, write=step == pq.PollingStatus.WRITING)
+                await wait_for_socket(pg.socket, write=step == pq.PollingStatus.WRITING)
                 step = pq.PollingStatus(pg.connect_poll())
     except TimeoutError:
         pg.finish()
@@ -388,26 +388,15 @@ async def _open(target: Target, attempt: Attempt, address: str, place: str) -> C
     return _Failure(error, "nothing")
 
 
-async def _ready(descriptor: int, *, write: bool = False) -> None:
+async def wait_for_socket(descriptor: int, *, write: bool = False) -> None:
     """Wait until a socket can be read, or written."""
-    loop = asyncio.get_running_loop()
-    ready = loop.create_future()
-
-    def now() -> None:
-        if not ready.done():
-            ready.set_result(None)
-
-    if write:
-        loop.add_writer(descriptor, now)
-    else:
-        loop.add_reader(descriptor, now)
+    loop, ready = asyncio.get_running_loop(), asyncio.Event()
+    watch, unwatch = (loop.add_writer, loop.remove_writer) if write else (loop.add_reader, loop.remove_reader)
+    watch(descriptor, ready.set)
     try:
-        await ready
+        await ready.wait()
     finally:
-        if write:
-            loop.remove_writer(descriptor)
-        else:
-            loop.remove_reader(descriptor)
+        unwatch(descriptor)
 
 
 def _text(value: bytes | None) -> str | None:

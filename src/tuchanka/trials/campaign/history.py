@@ -1,6 +1,5 @@
 """Records a run's history, and reads recorded runs through their migration."""
 
-import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import TracebackType
@@ -53,8 +52,9 @@ class History:
         self.events: list[Event] = load_history(path) if path.exists() else []
         self.watchers: list[Callable[[Event], None]] = []
         self._file = path.open("a", buffering=1, encoding="utf-8")
-        end = _measure_whole_lines(path)
-        if _ends_with_event(path, end):  # an editor has left out the last line's end
+        recorded = path.read_bytes()
+        end = recorded.rfind(b"\n") + 1
+        if _is_event(recorded[end:]):  # an editor has left out the last line's end
             self._file.write("\n")
         else:
             self._file.truncate(end)
@@ -80,26 +80,9 @@ class History:
         self._file.close()
 
 
-def _ends_with_event(path: Path, begin: int) -> bool:
-    """Return whether the bytes from offset ``begin`` on are a complete event that only lacks its newline."""
-    with path.open("rb") as file:
-        file.seek(begin)
-        rest = file.read()
+def _is_event(line: bytes) -> bool:
+    """Return whether a line that lacks its newline is a complete event."""
     try:
-        return bool(rest.strip()) and bool(from_json(rest.decode("utf-8-sig")))
+        return bool(line.strip()) and bool(from_json(line.decode("utf-8-sig")))
     except InputError, UnicodeDecodeError:
         return False
-
-
-def _measure_whole_lines(path: Path) -> int:
-    """Return how many bytes of the file are whole lines."""
-    with path.open("rb") as file:
-        end = file.seek(0, os.SEEK_END)
-        while end > 0:
-            begin = max(0, end - (1 << 16))
-            file.seek(begin)
-            at = file.read(end - begin).rfind(b"\n")
-            if at >= 0:
-                return begin + at + 1
-            end = begin
-    return 0

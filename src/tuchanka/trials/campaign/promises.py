@@ -144,8 +144,3 @@ def keeps_reads(instance: Instance, fault: Fault, *, broken: Collection[str], pr
     if primary not in hit:
         return "the fault does not affect the primary"
     return "its standbys survive, and the most advanced is promoted" if hit == {primary} else ""
-
-
-def instances_of(cluster: Cluster) -> dict[str, list[str]]:
-    """Return instance → nodes, for ``TrialStarted.instances``."""
-    return {instance.name: list(instance.nodes) for instance in cluster.instances}

@@ -60,7 +60,7 @@ from tuchanka.trials.campaign.history import History
 from tuchanka.trials.campaign.loaded import HabitSwitch, TrialHabits, loaded, remove_leftovers
 from tuchanka.trials.campaign.pinned import pin_writer, run_cancelling_client
 from tuchanka.trials.campaign.plan import INTERRUPTED
-from tuchanka.trials.campaign.promises import BY_NAME, instances_of, promises
+from tuchanka.trials.campaign.promises import BY_NAME, promises
 from tuchanka.trials.campaign.repair import REPAIR_S, repair_cluster
 from tuchanka.trials.campaign.transacting import transacting
 from tuchanka.trials.campaign.unattended import wait_for_failures_to_expire, wait_for_rejoin
@@ -143,7 +143,7 @@ async def run_trial(deployment: Deployment, trial: Trial, history: History, prog
             target=trial.target.name,
             target_role=trial.target_role,
             predicted={phase.name: phase.seconds for phase in predicted},
-            instances=instances_of(trial.cluster),
+            instances={instance.name: list(instance.nodes) for instance in trial.cluster.instances},
             broken=broken,
             promises=_promises(deployment, trial),
             planned=trial.fault.family == "operations",
@@ -158,7 +158,10 @@ async def run_trial(deployment: Deployment, trial: Trial, history: History, prog
         raise
     finally:
         if not state.healed:
-            await _heal_at_any_rate(trial, state, progress)
+            try:
+                await _heal(trial, state, progress)
+            except TuchankaError as error:
+                state.problems.append(f"healing failed: {error}")
         await _remove_load(deployment, trial, state)
         await _keep_journals(deployment, trial, began, state, history)
         history.add(TrialEnded(time.monotonic(), trial.number, "; ".join(state.problems), state.interrupted))
@@ -194,13 +197,6 @@ async def _heal(trial: Trial, state: _TrialState, progress: Progress) -> None:
     with progress.step("heal", trial.target.name):
         await within(HEAL_S, take_back(trial.fault, trial.target), what="the healing")
         state.healed = True
-
-
-async def _heal_at_any_rate(trial: Trial, state: _TrialState, progress: Progress) -> None:
-    try:
-        await _heal(trial, state, progress)
-    except TuchankaError as error:
-        state.problems.append(f"healing failed: {error}")
 
 
 def _keep_load(
@@ -276,7 +272,7 @@ async def _break_and_repair(
             history.add(Healthy(time.monotonic(), number, cluster.name))
             await habits.stop()
             await alarms_closed(deployment, cluster, number, history.add)
-            await _watch_aftermath()
+            await asyncio.sleep(AFTERMATH_S)
             await application.wait_for_recovery()
     finally:
         for watch in watches:
@@ -289,11 +285,6 @@ async def _break_and_repair(
     for event in await audit(number, unsettled):
         history.add(event)
     state.healthy = True
-
-
-async def _watch_aftermath() -> None:
-    settled = time.monotonic() + AFTERMATH_S
-    await wait_until(truth(lambda: time.monotonic() >= settled), deadline_s=2 * AFTERMATH_S, what="the end")
 
 
 async def _recover(

@@ -6,13 +6,11 @@ from collections.abc import Coroutine, Iterator
 from concurrent.futures import Future
 from contextlib import AsyncExitStack, contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from tuchanka.trials.pair.options import ServerOptions
 from tuchanka.trials.pair.programs import find_programs
 from tuchanka.trials.pair.servers import Servers, run_servers
-
-T = TypeVar("T")
 
 
 class BackgroundPair:
@@ -25,15 +23,15 @@ class BackgroundPair:
         self._resources = AsyncExitStack()
         self._submitted: set[asyncio.Task[Any]] = set()
 
-    def submit(self, work: Coroutine[Any, Any, T]) -> Future[T]:
+    def submit[T](self, work: Coroutine[Any, Any, T]) -> Future[T]:
         """Run a coroutine in the pair's thread; the end of the pair cancels it."""
         return asyncio.run_coroutine_threadsafe(self._track(work), self._loop)
 
-    async def call(self, work: Coroutine[Any, Any, T]) -> T:
+    async def call[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine in the pair's thread, and await it in another event loop."""
         return await asyncio.wrap_future(self.submit(work))
 
-    async def _track(self, work: Coroutine[Any, Any, T]) -> T:
+    async def _track[T](self, work: Coroutine[Any, Any, T]) -> T:
         task = asyncio.create_task(work)
         self._submitted.add(task)
         task.add_done_callback(self._submitted.discard)

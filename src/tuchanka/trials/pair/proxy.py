@@ -8,6 +8,7 @@ from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
+from tuchanka.measure.client.connection import wait_for_socket
 from tuchanka.trials.pair.link import NO_LINGER, Intercept, Link
 from tuchanka.trials.pair.stream import HOST, Tls
 from tuchanka.trials.pair.wire import Address, Moment, Traffic
@@ -94,7 +95,7 @@ class Proxy:
 
     async def _accept(self) -> None:
         while True:
-            await _wait_readable(self._listener)
+            await wait_for_socket(self._listener.fileno())  # a cancelled sock_accept may lose an accepted socket
             try:
                 client, (_, port) = self._listener.accept()
                 self._add(Link(client, port, self.server, self.traffic, self.tls, intercept=self._check_request))
@@ -170,13 +171,3 @@ def _read_send_queues(port: int) -> dict[int, int]:
                 if state == ESTABLISHED and remote.endswith(f":{port:04X}"):
                     queues[int(local[-4:], 16)] = int(sizes.partition(":")[0], 16)
     return queues
-
-
-async def _wait_readable(listener: socket.socket) -> None:
-    """Wait for a connection without accepting it: a cancelled ``sock_accept`` may lose an accepted socket."""
-    loop, readable = asyncio.get_running_loop(), asyncio.Event()
-    loop.add_reader(listener, readable.set)
-    try:
-        await readable.wait()
-    finally:
-        loop.remove_reader(listener)

@@ -6,11 +6,10 @@ import ssl
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Self, TypeVar
+from typing import Self
 
 HOST = "127.0.0.1"
 CHUNK = 1 << 16
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +72,7 @@ class Stream:
             async with self._sending:
                 await asyncio.get_running_loop().sock_sendall(self.socket, self._outgoing.read())
 
-    async def _complete(self, operation: Callable[[], T]) -> T:
+    async def _complete[T](self, operation: Callable[[], T]) -> T:
         """Retry a TLS operation, exchanging bytes with the socket whenever it needs input; return its result."""
         while True:
             try:
