@@ -59,6 +59,7 @@ PAIR = """
 [clusters.pair{n}]
 witness = true
 fencing.commit_fence = {fence}
+rejoin = "manual"
 nodes.pair{n}a = {{ address = "192.168.98.{n}1", site = "dc1" }}
 nodes.pair{n}b = {{ address = "192.168.98.{n}2", site = "dc2" }}
 
@@ -66,7 +67,8 @@ nodes.pair{n}b = {{ address = "192.168.98.{n}2", site = "dc2" }}
 port = 5432
 home = "pair{n}a"
 primary_vip = {{ name = "db{n}", address = "192.168.98.{n}3" }}
-synchronous = {{ fallback = true }}
+synchronous = {{ max_wait = "0s", crash_failover = false }}
+failover_slots = false
 settings = {{ max_connections = 400 }}
 """
 VIP_RATE, PINNED_RATE = 15.0, 3.0

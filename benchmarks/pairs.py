@@ -5,5 +5,6 @@ from pathlib import Path
 from pgbench import changed
 
 PACEMAKER = (Path(__file__).parents[1] / "examples/pair.toml").read_text(encoding="utf-8")
-TIGHT = 'stack = "patroni"\npatroni = { profile = "tight", watchdog = "required" }'
-TOPOLOGIES = {"Pacemaker": PACEMAKER, "Patroni": changed(PACEMAKER, [("fencing = { commit_fence = true }", TIGHT)])}
+TIGHT = 'stack = "patroni"\npatroni = { profile = "tight", watchdog = "required" }\nrejoin = "automatic"\n'
+CLUSTER = "[clusters.tuchanka2]\n"
+TOPOLOGIES = {"Pacemaker": PACEMAKER, "Patroni": changed(PACEMAKER, [(CLUSTER, CLUSTER + TIGHT)])}

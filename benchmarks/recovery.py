@@ -16,7 +16,7 @@ from tests.real.pairs import RECOMMENDED, start_pair
 
 from measure import timed
 
-TOPOLOGY = f'archive.block_incremental = true\n{RECOMMENDED}[machine]\nmemory = "4GiB"\ndata_disk = "16GiB"\n'
+TOPOLOGY = f'{RECOMMENDED}[machine]\nmemory = "4GiB"\ndata_disk = "16GiB"\n'
 SLICE_GB, LONG_S = 0.25, 3600
 FILL = "create table part{} as select n, repeat(md5(n::text), 30) from generate_series(1, 245000) n"
 BY_HAND = f"""

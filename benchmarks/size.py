@@ -35,11 +35,12 @@ network = {{ subnet = "192.168.77.0/24", host = "192.168.77.254" }}
 sites = {{ north = {{}}, south = {{}}, west = {{}} }}
 witness = {{ name = "witness", address = "192.168.77.251", site = "west" }}
 services.depot = {{ address = "192.168.77.250", site = "west", runs = ["store"] }}
-archive = {{ store = "depot" }}
+archive = {{ store = "depot", full = "1d", differential = "6h", block_incremental = false }}
 profile = "cautious"
 
 [clusters.big]
 witness = true
+rejoin = "manual"
 
 [clusters.big.nodes]
 big1 = {{ address = "192.168.77.1", site = "north" }}
@@ -49,6 +50,8 @@ big2 = {{ address = "192.168.77.2", site = "south" }}
 postgresql = 15
 port = 5432
 home = "big1"
+synchronous = false
+failover_slots = false
 primary_vip = {{ name = "bulk", address = "192.168.77.101" }}
 settings = {{ shared_buffers = "256MB", max_wal_size = "512MB" }}
 """

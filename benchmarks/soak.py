@@ -56,7 +56,7 @@ from tuchanka.trials.campaign.loaded import TrialHabits, loaded
 from tuchanka.trials.campaign.pinned import Writer, write_to
 
 DISTANT = changed(PACEMAKER, [("[network]\n", "[network]\nround_trip_ms = 10\nbandwidth_mbit = 400\n")])
-TOPOLOGY = f"""{DISTANT}failover_slots = true
+TOPOLOGY = f"""{DISTANT}\
 settings = {{ max_connections = 400, max_prepared_transactions = 10 }}
 
 [clusters.tuchanka2.replicas.reports]

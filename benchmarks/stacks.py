@@ -38,6 +38,7 @@ host = "192.168.99.254"
 [sites.dc3]
 
 [clusters.shop]
+rejoin = "manual"
 {cluster}
 [clusters.shop.nodes]
 {nodes}
@@ -45,6 +46,7 @@ host = "192.168.99.254"
 [clusters.shop.instances.db]
 port = 5432
 home = "shopa"
+failover_slots = false
 primary_vip = {{ name = "db", address = "192.168.99.101" }}
 {instance}"""
 
@@ -110,7 +112,7 @@ class Run(NamedTuple):
             + " }"
             for number, letter in enumerate("abc", 1)
         )
-        instance = 'synchronous = { method = "ANY", count = 1 }\n' if self.synchronous else ""
+        instance = 'synchronous = { method = "ANY", count = 1 }\n' if self.synchronous else "synchronous = false\n"
         return TOPOLOGY.format(
             name=self.name, top=self.kind.top, cluster=self.kind.cluster, nodes=nodes, instance=instance
         )

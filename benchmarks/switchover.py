@@ -51,11 +51,15 @@ CLUSTER = """
 [clusters.{stack}]
 stack = "{stack}"
 witness = {witness}
+rejoin = "manual"
+patroni.watchdog = "automatic"
 nodes = {{ {nodes} }}
 
 [clusters.{stack}.instances.{stack}db]
 port = 5432
 home = "{stack}1"
+synchronous = false
+failover_slots = false
 primary_vip = {{ name = "{stack}db", address = "192.168.98.10{number}" }}
 settings = {{ shared_buffers = "1GB", max_wal_size = "2GB", checkpoint_timeout = "15min" }}
 """

@@ -3,14 +3,14 @@
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from pathlib import Path
 
+from tests.topologies import spell_out_example
 from tuchanka.manage.install.inventory import list_ports
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology
 
 PORT_COLUMNS = ("port", "program", "needed with", "open on", "allow from")
-PACEMAKER = (Path(__file__).parents[2] / "examples/servers.toml").read_text(encoding="utf-8")
+PACEMAKER = spell_out_example("servers")
 PATRONI = PACEMAKER.partition("standby_vips")[0].replace("fencing = { commit_fence = true }", 'stack = "patroni"')
 MACHINE = '[services.{0}]\naddress = "10.77.0.14"\nsite = "dc3"\nruns = ["{0}"]\n'
 ARCHIVE = '[archive]\npassphrase_file = "passphrase"\n'

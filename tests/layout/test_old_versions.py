@@ -25,9 +25,10 @@ IMPORTERS = {
     "folder": ("api/opening.py",),
     "local_copy": ("api/opening.py",),
     "history": ("trials/campaign/history.py",),
-    "topology": ("trials/campaign/history.py", "api/download.py"),
     # A move finds the old shapes inside its databases.
     "moves": ("manage/moves/",),
+    "topology": ("trials/campaign/history.py", "api/download.py", "api/unapplied_defaults.py"),
+    "changed_defaults": ("manage/apply/", "api/unapplied_defaults.py"),
     # Opening refuses older nodes, and the start of a cluster that is down can't wait for ``apply``.
     "servers.older_nodes": (*APPLY, "api/opening.py", "api/operating.py", "manage/operations/"),
     # An upgrade of PostgreSQL writes settings that the previous release's programs have to read.

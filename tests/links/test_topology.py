@@ -10,6 +10,7 @@ import pytest
 from tests import clock
 from tests.manage.init.test_draft import FLAT, draft, make_servers
 from tests.refusals import raises_code
+from tests.topologies import spell_out_example
 from tuchanka.base.errors import DeploymentError, InputError
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.system import hosts
@@ -18,12 +19,11 @@ from tuchanka.manage.apply.planning.scope import find_refused_keys
 from tuchanka.manage.init.networks import choose_attachments
 from tuchanka.manage.lint.topology import lint
 from tuchanka.node.links.settings import SETTINGS
-from tuchanka.topology.examples import locate_example
 from tuchanka.topology.links import list_links
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology
 
-TWO = locate_example("two-networks").read_text()
+TWO = spell_out_example("two-networks")
 NO_VIP = re.sub(r"primary_vip.*", "", TWO)
 ONE = re.sub(r'client_(subnet|address) = "[^"]*",?', "", NO_VIP)
 SWITCHED = tuple(f"eth1 10.9.0.{number}/24" for number in (1, 2, 3))

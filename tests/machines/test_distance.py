@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import ROOT
 from tests.real.lab import wait_for
+from tests.topologies import spell_out_example
 from tuchanka.machines.base import Cut
 from tuchanka.machines.providers import cgroups
 from tuchanka.machines.providers.bridge import BRIDGE
@@ -20,7 +20,7 @@ from tuchanka.machines.providers.provider import LabProvider, remove
 from tuchanka.topology.load import parse
 
 ROUND_TRIP_MS, MBIT, ADDED_MS = 200, 40, 300
-PAIR = (ROOT / "examples/pair.toml").read_text().replace("tuchanka2a", "one").replace("tuchanka2b", "two")
+PAIR = spell_out_example("pair").replace("tuchanka2a", "one").replace("tuchanka2b", "two")
 DISTANT = PAIR.replace("[network]", f"[network]\nround_trip_ms = {ROUND_TRIP_MS}\nbandwidth_mbit = {MBIT}")
 DISTANT = DISTANT.replace('site = "dc3"', 'site = "dc1"')
 ROUTED = DISTANT.replace("[sites.dc2]", '[sites.dc2]\nsubnet = "192.168.87.0/24"').replace("88.12", "87.12")

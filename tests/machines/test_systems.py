@@ -13,8 +13,8 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from tests.conftest import ROOT
 from tests.refusals import raises_code
+from tests.topologies import spell_out_example
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.contract.stack import machine_files
@@ -33,7 +33,7 @@ from tuchanka.topology.differ import differences
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology
 
-EXAMPLE = (ROOT / "examples/servers.toml").read_text().partition("standby_vips")[0]
+EXAMPLE = spell_out_example("servers").partition("standby_vips")[0]
 PACEMAKER = parse(EXAMPLE, "my.toml")
 PATRONI = parse(EXAMPLE.replace("fencing = { commit_fence = true }", 'stack = "patroni"'), "my.toml")
 NAMES = ("pg1", "pg2", "qw")

@@ -107,7 +107,7 @@ def test_a_rollback_recalls_the_migrated_topology(tmp_path: Path):
     folder = StateFolder(unpack_stored(RELEASED, "lab", tmp_path))
     folder.topology_file.write_text(f"{folder.topology_file.read_text()}# a later change\n")
     assert recall_topology(folder, "setup", ["setup"])
-    assert folder.topology_file.read_text().endswith("# migrated\n")
+    assert "# migrated\n" in folder.topology_file.read_text()
     assert "later" not in folder.read_topology()
 
 

@@ -9,6 +9,7 @@ from tests.manage.apply.test_host_moves import decide
 from tests.manage.apply.test_networks import CLOUD
 from tests.migrations.versions import unpack_stored
 from tests.refusals import raises_code
+from tests.topologies import ASYNCHRONOUS, add_weak_keys, spell_out_pair
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.deployment.folder import StateFolder, topology_at
 from tuchanka.migrations.old_defaults import add_old_defaults
@@ -33,6 +34,11 @@ def test_the_pair_of_an_old_lab_and_of_its_snapshot_uses_the_vip(tmp_path: Path,
 @pytest.mark.parametrize("name", ["routed", "three-sites", "patroni", "servers", "two-clusters", "archive"])
 def test_a_key_is_added_exactly_where_the_old_default_differs(name: str):
     text = (ROOT / f"examples/{name}.toml").read_text()
+    text = (
+        spell_out_pair(text)
+        if name in {"routed", "servers"}
+        else add_weak_keys(text.replace(ASYNCHRONOUS, "synchronous = {}\n"))
+    )
     plain, migrated = parse(text, name), parse(add_old_defaults(text), name)
     assert list_trusted_subnets(migrated) == migrated.subnets
     expected = {"witness.trust_subnet"} if list_trusted_subnets(plain) != plain.subnets else set()

@@ -6,8 +6,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.real.bed.driver import BED, Bed
-from tests.real.pairs import COMMIT_FENCE
 from tests.real.test_deploy_pair import new_pair_bed
+from tests.topologies import COMMIT_FENCE
 
 ARCHIVE = '[archive]\nhost = "qw"\npassphrase_file = "passphrase"\n'
 
@@ -18,7 +18,9 @@ def deploy_pair(name: str, folder: Path, stack: str, keys: str, *more: str) -> I
     with new_pair_bed(name, folder, *more, stack=stack) as bed:
         text = bed.file.read_text()
         if stack == "patroni":
-            text = re.sub("standby_vips.*\n", "", text).replace(COMMIT_FENCE, 'stack = "patroni"\n')
+            text = re.sub("standby_vips.*\n", "", text).replace(
+                COMMIT_FENCE, 'stack = "patroni"\npatroni.watchdog = "automatic"\n'
+            )
         (folder / "passphrase").write_text("only the owner knows it\n")
         bed.file.write_text(text + keys + ARCHIVE)
         bed.tuchanka("apply", "--yes", "prod")

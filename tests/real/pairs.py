@@ -12,14 +12,10 @@ from typing import Any
 from tests.conftest import ROOT
 from tests.long.lane import SNAPSHOTS
 from tests.real.lab import CLUSTER, NODES, UP_S, RealLab, new_lab, wait_for
+from tests.topologies import HEALING, add_keys
 from tuchanka.node.common.files import MAY_START
 from tuchanka.trials.faults.catalogue import CATALOGUE
 
-HEALING = 'rejoin = "automatic"\n'
-COMMIT_FENCE = "fencing = { commit_fence = true }\n"
-MAX_WAIT = ', max_wait = "10m"'
-CRASH_FAILOVER = ", crash_failover = true"
-SYNCHRONOUS = f"synchronous = {{ fallback = true{MAX_WAIT}{CRASH_FAILOVER} }}\n"
 ARCHIVE = 'archive.host = "witness"\n'
 NOTIFY = """notify.command = 'logger -t notified "$TUCHANKA_EVENT $TUCHANKA_ALARM $TUCHANKA_TEXT"'\n"""
 
@@ -28,11 +24,13 @@ EXAMPLE = (ROOT / "examples/pair.toml").read_text().replace("192.168.88.", "192.
 RECOMMENDED = ARCHIVE + NOTIFY + EXAMPLE
 """The example with the archive and the notifications that docs/how-to/deploy.md adds."""
 
-PATRONI = RECOMMENDED.replace(COMMIT_FENCE, 'stack = "patroni"\npatroni = { profile = "tight" }\n')
+PATRONI = add_keys(
+    RECOMMENDED, cluster=f'stack = "patroni"\npatroni = {{ profile = "tight", watchdog = "automatic" }}\n{HEALING}'
+)
 
 LARGE_AND_DISTANT = (
     RECOMMENDED.replace("[network]\n", "[network]\nround_trip_ms = 10\nbandwidth_mbit = 200\n")
-    + "failover_slots = true\nsettings = { max_prepared_transactions = 10 }\n"
+    + "settings = { max_prepared_transactions = 10 }\n"
     + '[machine]\nmemory = "4GiB"\ndata_disk = "16GiB"\nderive_settings = true\n'
 )
 """The same with 1 GB of buffers, sites that are apart, and the settings that all habits need."""

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, cast
 
 from tests.fake_machines import replace_stack
+from tests.topologies import add_weak_keys
 from tests.users_psql import psql
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.processes import start_with_pipes
@@ -143,7 +144,7 @@ class Servers:
 def topology(versions: Sequence[int]) -> Topology:
     """One node with an instance of each version, ``v15`` and so on, which has no standby."""
     text = HEAD + "".join(INSTANCE.format(version=version, port=5400 + version) for version in versions)
-    whole = parse(text, "servers")
+    whole = parse(add_weak_keys(text), "servers")
     (cluster,) = whole.clusters
     alone = tuple(replace(one, nodes=(NODE,), standby_vips=()) for one in cluster.instances)
     return replace(whole, clusters=(replace(cluster, nodes=cluster.nodes[:1], instances=alone),))

@@ -9,6 +9,7 @@ from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, NODES, UP_S, new_lab
 from tests.real.test_apply import TOKEN
 from tests.real.test_apply_members import SYNCHRONOUS, Changing
+from tests.topologies import ASYNCHRONOUS
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -39,7 +40,7 @@ def test_patroni_gets_other_timeouts_and_synchronous_commits_and_goes_back(watch
     with new_lab() as lab:
         pair = Changing(lab, tmp_path / "my.toml", CLUSTER)
         pair.up(first)
-        pair.apply(tight.replace("port = 5432\n", f"port = 5432\n{SYNCHRONOUS}"))
+        pair.apply(tight.replace(ASYNCHRONOUS, SYNCHRONOUS))
         pair.wait_for_replication(is_synchronous=True)
         pair.apply(first)
         pair.wait_for_replication(is_synchronous=False)

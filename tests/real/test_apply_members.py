@@ -15,6 +15,7 @@ import pytest
 from tests.random.mortal import tuchanka
 from tests.real.conftest import Watched
 from tests.real.lab import UP_S, RealLab, machine, new_lab, wait_for
+from tests.topologies import add_weak_keys
 from tuchanka.stacks.patroni.names import ETCDCTL
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
@@ -89,12 +90,12 @@ class Changing:
     cluster: str = "pair"
 
     def up(self, text: str) -> None:
-        self.file.write_text(text)
+        self.file.write_text(add_weak_keys(text))
         self.lab.run("--topology", str(self.file), "up", self.cluster, seconds=UP_S)
 
     def apply(self, text: str, *words: str, killed_at: tuple[int, ...] = ()) -> None:
         """It ends with an empty plan, and loses no commit; a call that was to be killed may have done all."""
-        self.file.write_text(text)
+        self.file.write_text(add_weak_keys(text))
         command = ("--topology", str(self.file), "--json", "apply", "--yes", self.cluster, *words)
         for moments in killed_at:
             died = tuchanka(self.lab.folder, *command, moments=moments)
@@ -243,7 +244,7 @@ def test_the_primary_is_lost_while_a_node_comes_beside_an_archive(growing: Chang
     lab, primary = growing.lab, growing.find_primary()
     (standby,) = {"pga", "pgb"} - {primary}
     lab.sql(primary, "create table kept as select 42 as n")
-    growing.file.write_text(THREE + SERVICES)
+    growing.file.write_text(add_weak_keys(THREE + SERVICES))
     lost = machine(lab, primary)
     first = lab.start("--topology", str(growing.file), "apply", "--yes", "pair")
     first.wait_for(lambda: first.says("✓", "copy", "pgc"), "the copy")

@@ -13,6 +13,7 @@ import pytest
 from tests.real.conftest import Watched
 from tests.real.lab import UP_S, new_lab
 from tests.real.test_apply_members import BOOKS, Changing
+from tests.topologies import add_weak_keys
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -71,7 +72,7 @@ class Shape:
             'synchronous = { method = "ANY", count = 1 }' * self.synchronous,
             BOOKS * self.books,
         ]
-        return "\n".join(lines)
+        return add_weak_keys("\n".join(lines))
 
 
 def other_than(shape: Shape, chance: random.Random) -> Shape:

@@ -17,7 +17,7 @@ TIMELINE = "select left(pg_walfile_name(pg_current_wal_lsn()), 8)"
 def test_each_change_of_the_mode_costs_one_switchover(tmp_path: Path) -> None:
     with new_pair_bed("changed-watchdog", tmp_path, stack="patroni") as bed:
         edit(bed, AS_PATRONI)
-        edit(bed, {"^stack = .*": 'stack = "patroni"\npatroni.watchdog = "off"'})
+        edit(bed, {"^patroni.watchdog = .*": 'patroni.watchdog = "off"'})
         apply(bed)
         bed.tuchanka("psql", "shop", "--", "-c", "create role clerk superuser login password 'clerk'")
         with keeping_commits(bed):

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import ROOT
 from tests.real.bed.driver import BAR, BED, UNBAR, Bed, roles
 from tests.real.lab import wait_for
-from tests.real.pairs import COMMIT_FENCE, HEALING, remove_keys
+from tests.real.pairs import remove_keys
+from tests.topologies import COMMIT_FENCE, HEALING, add_weak_keys, spell_out_example
 from tuchanka.postgres.sizing import SLOT_BOUND
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
@@ -70,8 +70,9 @@ def bed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
         pytest.skip("the servers need root and socat")
     servers, top, cluster = KINDS[request.param]
     made = Bed(request.param, tmp_path_factory.mktemp("bed") / "my.toml")
-    text = (ROOT / "examples/servers.toml").read_text().replace("witness = true\n", f"witness = true\n{cluster}")
+    text = spell_out_example("servers").replace("witness = true\n", f"witness = true\n{cluster}")
     text = remove_keys(text, COMMIT_FENCE, HEALING, reason="these servers test both stacks, and repairs by command")
+    text = add_weak_keys(text)
     text = text.partition("standby_vips")[0] if cluster else text
     text += LIVED_IN if is_lived_in(made) else ""
     made.file.write_text(text.replace("[network]", f'{top}ssh.config = "{made.config}"\n[network]'))

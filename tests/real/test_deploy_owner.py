@@ -12,6 +12,7 @@ from tests.real.lab import CLUSTER, INSTANCE, UP_S, new_lab, wait_for
 from tests.real.test_deploy_archive import IN_DIRECTORY, MOUNT_POINT, ON_HOST, WAL, mount, sql, wait_until_whole
 from tests.real.test_deploy_upgrade import APPLY, new_bed
 from tests.real.test_old_labs import install
+from tests.topologies import omit_weak_keys
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
@@ -58,7 +59,8 @@ def test_a_rehearsal_only_reads_the_archive_of_an_earlier_release(tmp_path: Path
         spare.file.write_text(text.replace("[network]", f"{SPARE_HOSTS}[network]"))
         for node in ("pg1", "pg2", "pg3", "pg4"):
             mount(production, node)
-        production.run(released, "--topology", production.file, *APPLY)
+        (old_file := tmp_path / "released.toml").write_text(omit_weak_keys(production.file.read_text()))
+        production.run(released, "--topology", old_file, *APPLY)
         production.tuchanka(*APPLY)
         archive_row(production, "one")
         base = f"{MOUNT_POINT}/prod"

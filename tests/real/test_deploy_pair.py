@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import ROOT
 from tests.patience import HANGS_S
 from tests.real.bed.__main__ import GATE
 from tests.real.bed.driver import BED, Bed
 from tests.real.deploy_page import follow_deploy_page
 from tests.real.lab import PROGRAM, wait_for
+from tests.topologies import spell_out_example
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart]
 
@@ -40,7 +40,7 @@ def new_pair_bed(name: str, folder: Path, *more: str, stock: bool = False, stack
     if os.geteuid() != 0 or not shutil.which("socat"):
         pytest.skip("the servers need root and socat")
     made = Bed(name, folder / "my.toml", "" if stock else stack)
-    example = (ROOT / "examples/servers.toml").read_text()
+    example = spell_out_example("servers")
     made.file.write_text(example.replace("[network]", f'ssh.config = "{made.config}"\n[network]'))
     try:
         made.run(*BED, "up", "pg1", "pg2", "qw", *more)

@@ -16,6 +16,7 @@ from tests.real.client import make_database
 from tests.real.lab import PROGRAM, wait_for
 from tests.real.test_deploy_pair import is_synchronous
 from tests.real.test_deploy_upgrade import APPLY, as_lab, primary, writing
+from tests.topologies import spell_out_example
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
@@ -48,7 +49,7 @@ def bed(tmp_path: Path) -> Iterator[Bed]:
         pytest.skip("the servers need root and socat")
     made = Bed("release", tmp_path / "my.toml", "pacemaker")
     keys = f'postgresql = 15\nlocale = "en_US.UTF-8"\nssh.config = "{made.config}"\n[network]'
-    made.file.write_text((ROOT / "examples/servers.toml").read_text().replace("[network]", keys))
+    made.file.write_text(spell_out_example("servers").replace("[network]", keys))
     try:
         made.run(*BED, "up", *(f"{name}:12" for name in MACHINES))
         yield made

@@ -28,14 +28,15 @@ services.px2 = { address = "10.77.1.15", site = "dc2", runs = ["proxy"] }
 
 [clusters.prod]
 witness = true
-fencing.commit_fence = true
+rejoin = "manual"
 nodes.pg1 = { address = "10.77.0.11", site = "dc1" }
 nodes.pg2 = { address = "10.77.1.14", site = "dc2" }
 
 [clusters.prod.instances.shop]
 port = 5432
 home = "pg1"
-synchronous = { fallback = true }
+synchronous = { max_wait = "0s", crash_failover = false }
+failover_slots = false
 proxy = { machines = ["px1", "px2"], pooling = "transaction" }
 """
 

@@ -19,6 +19,7 @@ from tests.real.bed.driver import BED, Bed, roles
 from tests.real.client import client, make_database
 from tests.real.lab import wait_for
 from tests.real.test_old_labs import install
+from tests.topologies import add_weak_keys, omit_weak_keys
 from tuchanka.cluster.deployment.revision import REVISION
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
@@ -33,7 +34,10 @@ FENCING = "crm_attribute --quiet --query --name stonith-watchdog-timeout"
 
 def deploy_release(bed: Bed, released: Path) -> None:
     """Deploy with an earlier version, and flush what that version has left to the kernel's writeback."""
+    text = bed.file.read_text()
+    bed.file.write_text(omit_weak_keys(text))
     bed.run(released, "--topology", bed.file, *APPLY)
+    bed.file.write_text(text)
     make_database(as_lab(bed), "pg1", "select")
     for node in ("pg1", "pg2"):
         bed.on(node, "sync --file-system / /var/lib/postgresql")
@@ -47,7 +51,7 @@ def new_bed(kind: str, name: str, folder: Path, *, stock: bool = False) -> Itera
     made, stack = Bed(f"{name}-{kind}", folder / "my.toml", "" if stock else kind), STACKS[kind]
     text = subprocess.check_output(["git", "show", f"{OLDEST_SERVERS}:examples/servers.toml"], cwd=ROOT, text=True)
     text = text.replace("witness = true\n", f"witness = true\n{stack}")
-    text = text.partition("standby_vips")[0] if stack else text
+    text = add_weak_keys(text.partition("standby_vips")[0] if stack else text)
     made.file.write_text(text.replace("[network]", f'ssh.config = "{made.config}"\n[network]'))
     try:
         made.run(*BED, "up", "pg1", "pg2", "qw")

@@ -25,7 +25,8 @@ postgresql = {0}
 port = 54{0}
 home = "pg1"
 settings.wal_compression = "on"  # not all builds of conda-forge have lz4
-synchronous = {{ fallback = true }}
+synchronous = {{ max_wait = "0s", crash_failover = false }}
+failover_slots = false
 primary_vip = {{ name = "v{0}", address = "10.77.0.2{0}" }}
 """
 INSERT = "insert into orders values ({})"

@@ -21,6 +21,7 @@ from tests.real.bed.driver import BED, Bed
 from tests.real.lab import PROGRAM, wait_for
 from tests.real.test_deploy import APPLY, node_with
 from tests.real.test_deploy_pair import is_synchronous
+from tests.topologies import ASYNCHRONOUS, add_weak_keys
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.secrets import authority, authority_files, certificate_files, ensure_secrets
 from tuchanka.machines.servers import server
@@ -33,7 +34,8 @@ from tuchanka.topology.load import parse
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
-SERVERS = (ROOT / "tests/servers.toml").read_text().replace('max_lag = "16MiB"', "synchronous.fallback = true")
+SERVERS = (ROOT / "tests/servers.toml").read_text().replace('max_lag = "16MiB"', "")
+SERVERS = add_weak_keys(SERVERS.replace(ASYNCHRONOUS, "synchronous.fallback = true\n"))
 DEPOT = "10.77.0.14"
 GROUPS = '[accounts.groups]\ndba = ["pg_monitor"]\n'
 OWNERS = f"""{GROUPS}[accounts.people]

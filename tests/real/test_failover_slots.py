@@ -14,6 +14,7 @@ from tests.real import client
 from tests.real.conftest import Watched
 from tests.real.lab import AS_POSTGRES, CLUSTER, INSTANCE, NODES, UP_S, VIPS, RealLab, wait_for
 from tests.real.pairs import PATRONI, RECOMMENDED, run_with, start_pair
+from tests.topologies import NO_SLOTS
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -130,7 +131,7 @@ def test_apply_removes_and_adds_the_key_without_a_restart(pair: RealLab) -> None
     pair.sql(pair.primary, drop)
     wait_for(lambda: not any(pair.sql(node, LOGICAL) for node in NODES), "the removal of the copies", every=1)
     text, started = (pair.folder / "wanted.toml").read_text(), [pair.sql(node, STARTED) for node in NODES]
-    run_with(pair, text.replace(KEY, ""), "apply", "--yes", CLUSTER)
+    run_with(pair, text.replace(KEY, NO_SLOTS), "apply", "--yes", CLUSTER)
     left = (
         "select 1 from pg_replication_slots where slot_name ~ '^slot_sync' "
         "union select 1 where current_setting('synchronized_standby_slots') <> ''"

@@ -7,9 +7,10 @@ import pytest
 
 from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, DATA, INSTANCE, NODES, UP_S, RealLab, wait_for
-from tests.real.pairs import ARCHIVE, HEALING, RECOMMENDED, remove_keys, run_with, start_pair
+from tests.real.pairs import ARCHIVE, RECOMMENDED, remove_keys, run_with, start_pair
 from tests.real.runbooks import read_inline
 from tests.real.test_long_work import recycle_wal
+from tests.topologies import NO_HEALING, add_keys
 from tuchanka.node.common import files
 from tuchanka.node.pair.settings import PairFiles
 from tuchanka.node.rejoin.report import parse_report
@@ -18,7 +19,7 @@ from tuchanka.stacks.pacemaker.render.helpers import SETTINGS
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
 AUTOMATIC = remove_keys(RECOMMENDED, ARCHIVE, reason="a standby would fetch the WAL whose loss is tested")
-MANUAL = remove_keys(AUTOMATIC, HEALING, reason="apply switches the rejoin on and off")
+MANUAL = add_keys(AUTOMATIC, cluster=NO_HEALING)  # apply switches the rejoin on and off
 STREAMING = "select count(*) from pg_stat_replication where state = 'streaming' and sync_state <> 'async'"
 
 

@@ -23,6 +23,7 @@ services.proxy2 = { address = "192.168.72.22", site = "dc2", runs = ["proxy"] }
 archive.store = "depot"
 
 [clusters.main]
+rejoin = "manual"
 nodes.pg1 = { address = "192.168.71.11", site = "dc1" }
 nodes.pg2 = { address = "192.168.72.12", site = "dc2" }
 nodes.pg3 = { address = "192.168.73.13", site = "dc3" }
@@ -31,13 +32,15 @@ nodes.pg3 = { address = "192.168.73.13", site = "dc3" }
 port = 5432
 home = "pg1"
 postgresql = 15
-synchronous = {}
+failover_slots = false
 
 [clusters.main.instances.other]
 port = 5433
 home = "pg2"
 nodes = ["pg2", "pg3"]
 archive = false
+synchronous = false
+failover_slots = false
 proxy.machines = ["proxy2"]
 """
 PROXIED = f"""{TOPOLOGY}

@@ -22,9 +22,9 @@ ARCHIVE = '\n[archive]\nhost = "qw"\npassphrase_file = "passphrase"\n'
 VIP = "10.77.0.101"
 WAITING = "select count(*) from pg_ls_archive_statusdir() where name like '%.ready'"
 AS_PATRONI = {
-    r"^fencing = .*": 'stack = "patroni"',
+    r"^fencing = .*": 'stack = "patroni"\npatroni.watchdog = "automatic"',
     r"^(rejoin|standby_vips) = .*": "",
-    r"^synchronous = .*": "synchronous = { count = 1 }",
+    r"^synchronous = .*": "synchronous = { fallback = false }",
 }
 
 

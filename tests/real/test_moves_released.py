@@ -9,6 +9,7 @@ from tests.real.conftest import Watched
 from tests.real.killing import after, kill_at
 from tests.real.lab import CLUSTER, INSTANCE, UP_S, RealLab, new_lab, wait_for
 from tests.real.test_old_labs import install
+from tests.topologies import omit_weak_keys
 from tuchanka.topology.load import default_text
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
@@ -26,7 +27,7 @@ primary_vip = {{ name = "second", address = "192.168.89.140" }}
 def test_an_unfinished_move_and_an_unfinished_upgrade_are_finished(watched: Watched, tmp_path: Path) -> None:
     assert watched
     file = tmp_path / "topology.toml"
-    file.write_text(default_text().replace("\npostgresql = 17", "\npostgresql = 15") + SECOND)
+    file.write_text(omit_weak_keys(default_text()).replace("\npostgresql = 17", "\npostgresql = 15") + SECOND)
     with new_lab() as lab:
         released = RealLab(lab.folder, install("68c5ec60", tmp_path))
         released.run("--topology", str(file), "up", CLUSTER, seconds=UP_S)

@@ -8,11 +8,14 @@ import pytest
 
 from tests.conftest import ROOT
 from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, RealLab, Running, new_lab, wait_for
+from tests.topologies import HEALING, add_keys
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
 PAIR = (ROOT / "examples/pair.toml").read_text()
-PATRONI = PAIR.replace("fencing = { commit_fence = true }", 'stack = "patroni"\npatroni.profile = "tight"')
+PATRONI = add_keys(
+    PAIR, cluster=f'stack = "patroni"\npatroni = {{ profile = "tight", watchdog = "automatic" }}\n{HEALING}'
+)
 HOST, TOKEN = "192.168.88.254", "d41d8cd98f00"
 TABLES = f'[notify]\nurl_file = "hook.url"\n[metrics]\nclient_networks = ["{HOST}/32"]\n'
 TABLES += '[notify.receivers.ping]\nurl_file = "hook.url"\nevents = ["heartbeat"]\n'

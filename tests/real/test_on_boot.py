@@ -8,8 +8,9 @@ import pytest
 
 from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, DATA, NODES, UP_S, RealLab, new_lab, wait_for
-from tests.real.pairs import EXAMPLE, HEALING, lose_standby, read_pair, remove_keys
+from tests.real.pairs import EXAMPLE, lose_standby, read_pair
 from tests.real.test_pair_promise import MARKS
+from tests.topologies import NO_HEALING, add_keys
 from tuchanka.topology.load import default_text
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
@@ -31,7 +32,7 @@ def test_nodes_that_were_rebooted_in_turn_serve_again_by_themselves(watched: Wat
 def pair(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
     assert watched
     topology, table = tmp_path_factory.mktemp("pair") / "pair.toml", f"[clusters.{CLUSTER}]\n"
-    manual = remove_keys(EXAMPLE, HEALING, reason="start_on_boot is the choice of those who rejoin nodes by hand")
+    manual = add_keys(EXAMPLE, cluster=NO_HEALING)  # start_on_boot is the choice of those who rejoin nodes by hand
     topology.write_text(manual.replace(table, f"{table}start_on_boot = true\n"))
     with new_lab() as lab:
         lab.run("--topology", str(topology), "up", seconds=UP_S)

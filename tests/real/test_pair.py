@@ -9,21 +9,11 @@ import pytest
 from tests.real import client
 from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, DATA, INSTANCE, NODES, UP_S, VIPS, RealLab, wait_for
-from tests.real.pairs import (
-    COMMIT_FENCE,
-    RECOMMENDED,
-    START,
-    SYNCHRONOUS,
-    lose_standby,
-    read_pair,
-    remove_keys,
-    run_with,
-    start_pair,
-)
+from tests.real.pairs import RECOMMENDED, START, lose_standby, read_pair, run_with, start_pair
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart]
 
-ASYNCHRONOUS = remove_keys(RECOMMENDED, SYNCHRONOUS, COMMIT_FENCE, reason="apply makes the pair, and ends it")
+ASYNCHRONOUS = RECOMMENDED + "synchronous = false\n"  # apply makes the pair, and ends it
 
 
 @pytest.fixture(scope="module")

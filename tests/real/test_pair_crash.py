@@ -170,8 +170,10 @@ def test_the_next_primary_archives_a_backlog(pair: RealLab) -> None:
     wait_for(lambda: pair.sql(standby, f"select exists ({is_paired})") == "t", "the rejoin", every=1)
     pass_checkpoints(standby, primary)
     pair.execute("witness", "systemctl", "start", "archive-repository")
-    is_released = "select pg_current_wal_lsn() - restart_lsn < 1e8"
-    wait_for(lambda: pair.sql(standby, f"{is_released} from pg_replication_slots") == "t", "the slot", every=2)
+    is_released = (
+        "select pg_current_wal_lsn() - restart_lsn < 1e8 from pg_replication_slots where slot_name ~ '^copy'"
+    )
+    wait_for(lambda: pair.sql(standby, is_released) == "t", "the slot", every=2)
     journal = pair.execute(standby, "journalctl", since, f"--unit=archive-keeper-{INSTANCE}")
     assert f"the archive lacked {first}" in journal
     assert "can't cross that gap" not in journal

@@ -8,11 +8,13 @@ import pytest
 from tests.real import client
 from tests.real.conftest import Watched
 from tests.real.lab import ADDRESSES, INSTANCE, NODES, UP_S, VIPS, RealLab, new_lab, wait_for
-from tests.real.pairs import EXAMPLE, HEALING, remove_keys
+from tests.real.pairs import EXAMPLE
+from tests.topologies import NO_HEALING, add_keys
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
-PAIR = remove_keys(EXAMPLE, HEALING, reason="a reset shows who lost the vote; with healing, that node only withdraws")
+# A reset shows who lost the vote; with healing, that node only withdraws.
+PAIR = add_keys(EXAMPLE, cluster=NO_HEALING)
 PEERS = dict(zip(NODES, reversed(NODES), strict=True))
 DROP = """\
 add table inet cut

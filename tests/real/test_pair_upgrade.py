@@ -11,11 +11,12 @@ from tests.real import test_deploy_upgrade as servers
 from tests.real.bed.driver import BED, Bed
 from tests.real.conftest import Watched
 from tests.real.lab import AS_POSTGRES, CLUSTER, INSTANCE, NODES, UP_S, VIPS, RealLab, new_lab, wait_for
-from tests.real.pairs import CRASH_FAILOVER, HEALING, MAX_WAIT, RECOMMENDED, remove_keys
+from tests.real.pairs import RECOMMENDED, remove_keys
 from tests.real.test_deploy_pair import is_synchronous, new_pair_bed
 from tests.real.test_healing import wait_for_redundancy
 from tests.real.test_old_labs import PREVIOUS_RELEASE, install
 from tests.real.test_pair_runbooks import power_on
+from tests.topologies import CRASH_FAILOVER, HEALING, MAX_WAIT, add_weak_keys, spell_out_pair
 from tuchanka.cluster.deployment.revision import REVISION
 from tuchanka.services.node_package import HOME
 
@@ -37,7 +38,7 @@ def lose_primary(pair: RealLab) -> None:
 
 def test_a_half_updated_pair_of_the_previous_release_fails_over_both_ways(watched: Watched, tmp_path: Path) -> None:
     assert watched
-    (topology := tmp_path / "pair.toml").write_text(RECOMMENDED)
+    (topology := tmp_path / "pair.toml").write_text(spell_out_pair(RECOMMENDED))
     with new_lab() as pair:
         released = RealLab(pair.folder, install(PREVIOUS_RELEASE, tmp_path))
         released.run("--topology", str(topology), "up", seconds=UP_S)
@@ -68,6 +69,7 @@ def test_a_half_updated_pair_of_the_previous_release_fails_over_both_ways(watche
 def bed(tmp_path: Path) -> Iterator[Bed]:
     with new_pair_bed("old-pair", tmp_path) as made:
         text = remove_keys(made.file.read_text(), HEALING, MAX_WAIT, CRASH_FAILOVER, reason="that version lacks them")
+        text = add_weak_keys(text)
         made.file.write_text(text)
         servers.deploy_release(made, install(FIRST_PAIRS, tmp_path))
         made.file.write_text(text.replace("fallback = true", "fallback = true, through_vip = true"))

@@ -41,8 +41,8 @@ etcdctl member add "$1" --peer-urls="$(echo "$member" | cut -d, -f4 | tr -d ' ')
 def patroni(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
     assert watched
     topology = tmp_path_factory.mktemp("patroni") / "patroni.toml"
-    tight = 'profile = "tight"\nwatchdog = "required"'
-    topology.write_text(EXAMPLE.read_text(encoding="utf-8").replace('profile = "default"', tight))
+    default, tight = 'profile = "default"\nwatchdog = "automatic"', 'profile = "tight"\nwatchdog = "required"'
+    topology.write_text(EXAMPLE.read_text(encoding="utf-8").replace(default, tight))
     with new_lab() as lab:
         lab.run("--topology", str(topology), "up", seconds=UP_S)
         yield lab

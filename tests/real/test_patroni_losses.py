@@ -9,7 +9,8 @@ import pytest
 
 from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, UP_S, RealLab, new_lab, wait_for
-from tests.stacks.patroni.clusters import EXAMPLE, VIP
+from tests.stacks.patroni.clusters import EXAMPLE
+from tests.topologies import ASYNCHRONOUS
 from tuchanka.node.guard.main import UNKNOWN
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
@@ -36,7 +37,7 @@ def lab_with(folder: Path, old: str, new: str) -> Iterator[RealLab]:
 
 def test_commits_go_on_without_the_synchronous_standby_which_needs_no_copy(watched: Watched, tmp_path: Path) -> None:
     assert watched
-    with lab_with(tmp_path, VIP, f"{VIP}\nsynchronous = {{}}") as lab:
+    with lab_with(tmp_path, ASYNCHRONOUS, "synchronous.fallback = false\n") as lab:
         primary, standby = lab.primary, lab.standby
         lab.run("power-off", standby)
         lab.sql(primary, "create table orders as select 1 as n")
@@ -74,7 +75,8 @@ def test_two_silent_members_of_five_hide_no_other_answer(watched: Watched, tmp_p
 @pytest.mark.parametrize("watchdog", ["required", "off"])
 def test_a_primary_that_cannot_write_or_fork_is_replaced(watched: Watched, tmp_path: Path, watchdog: str) -> None:
     assert watched
-    with lab_with(tmp_path, 'profile = "default"', f'profile = "tight"\nwatchdog = "{watchdog}"') as lab:
+    default = 'profile = "default"\nwatchdog = "automatic"'
+    with lab_with(tmp_path, default, f'profile = "tight"\nwatchdog = "{watchdog}"') as lab:
         faults = [f"--fault={fault}" for fault in ("fork-bomb", "data-disk-full", "pgdata-read-only")]
         lab.run("test", *faults, "--target=primary", "--rounds=1", f"--out={tmp_path}/out", seconds=UP_S)
     trials = json.loads((tmp_path / "out/summary.json").read_text())["trials"]

@@ -61,7 +61,7 @@ def lab(
 
 
 def is_patroni(lab: RealLab) -> bool:
-    return PATRONI in StateFolder(lab.folder).topology_file.read_text()
+    return 'stack = "patroni"' in StateFolder(lab.folder).topology_file.read_text()
 
 
 def apply(lab: RealLab, text: str, folder: Path) -> None:

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import ROOT
 from tests.real.bed.driver import BED, Bed
 from tests.real.lab import wait_for
 from tests.real.replacing import (
@@ -23,12 +22,13 @@ from tests.real.replacing import (
     kill_apply,
     rename_node,
 )
+from tests.topologies import NO_SLOTS, add_weak_keys, spell_out_example
 from tuchanka.node.common.files import MAY_START
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
-EXAMPLE = (ROOT / "examples/servers.toml").read_text()
-ARCHIVE = 'failover_slots = true\n[archive]\nhost = "qw"\npassphrase_file = "passphrase"\n'
+EXAMPLE = spell_out_example("servers")
+ARCHIVE = '[archive]\nhost = "qw"\npassphrase_file = "passphrase"\n'
 PLAIN = re.sub(r"(?m)^(fencing|rejoin|synchronous|standby_vips) = .*\n", "", EXAMPLE)
 SYNCHRONOUS = PLAIN + "synchronous = { count = 1 }\n"
 THREE = re.sub(r"\[witness\][^[]*", "", SYNCHRONOUS).replace(
@@ -36,10 +36,10 @@ THREE = re.sub(r"\[witness\][^[]*", "", SYNCHRONOUS).replace(
 )
 UNDER_PATRONI = ("[clusters.prod]\n", '[clusters.prod]\nstack = "patroni"\n')
 SHAPES = {
-    "pair": EXAMPLE + ARCHIVE,
-    "asynchronous": PLAIN,
-    "three": THREE,
-    "patroni": SYNCHRONOUS.replace(*UNDER_PATRONI) + ARCHIVE,
+    "pair": EXAMPLE.replace(NO_SLOTS, "") + ARCHIVE,
+    "asynchronous": add_weak_keys(PLAIN),
+    "three": add_weak_keys(THREE),
+    "patroni": add_weak_keys(SYNCHRONOUS.replace(*UNDER_PATRONI)).replace(NO_SLOTS, "") + ARCHIVE,
 }
 SCHEMA = """
 create role app login replication password 'app';

@@ -18,6 +18,7 @@ import pytest
 from tests.patience import HANGS_S
 from tests.real.conftest import Watched
 from tests.real.lab import AS_POSTGRES, UP_S, RealLab, new_lab, wait_for
+from tests.topologies import spell_out_example
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.node.proxy.names import ProxyNames
 from tuchanka.services.proxy.service import RELOAD
@@ -26,7 +27,7 @@ from tuchanka.trials.faults.services import proxies
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
-EXAMPLE = (Path(__file__).parents[2] / "examples/routed.toml").read_text()
+EXAMPLE = spell_out_example("routed")
 PATRONI = 'stack = "patroni"\npatroni = { profile = "tight", watchdog = "required" }'
 TOPOLOGIES = {"pacemaker": EXAMPLE, "patroni": EXAMPLE.replace("fencing = { commit_fence = true }", PATRONI)}
 LOGIN = ("PGUSER=app", "PGPASSWORD=app", "PGDATABASE=app")

@@ -9,8 +9,9 @@ import pytest
 
 from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, DATA, INSTANCE, NODES, UP_S, RealLab, new_lab, wait_for
-from tests.real.pairs import CRASH_FAILOVER, PATRONI, RECOMMENDED, start_pair
+from tests.real.pairs import PATRONI, RECOMMENDED, start_pair
 from tests.real.test_old_labs import install
+from tests.topologies import CRASH_FAILOVER, spell_out_pair
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -226,7 +227,7 @@ def test_a_released_pair_that_a_foreign_timeline_keeps_down_is_started_and_updat
     watched: Watched, tmp_path: Path
 ) -> None:
     assert watched
-    (topology := tmp_path / "pair.toml").write_text(RECOMMENDED.replace(CRASH_FAILOVER, ""))
+    (topology := tmp_path / "pair.toml").write_text(spell_out_pair(RECOMMENDED).replace(CRASH_FAILOVER, ""))
     with new_lab() as lab:
         released = RealLab(lab.folder, install("68c5ec60", tmp_path))
         released.run("--topology", str(topology), "up", seconds=UP_S)

@@ -30,6 +30,7 @@ from tests.real.replacing import TIMELINE
 from tests.real.test_life_story import read_consumed
 from tests.real.test_replicas import CUT, RECONNECT
 from tests.real.test_single_server import writing
+from tests.topologies import NO_SLOTS
 from tuchanka.measure.load.habits import HABITS, TABLES
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
@@ -134,7 +135,7 @@ def rename(text: str, **names: str) -> str:
 def deploy(bed: Bed) -> None:
     add_far_servers(bed, FAR)
     add_replica(bed, FAR)
-    edit(bed, "port = 5432\n", 'port = 5432\nfailover_slots = true\nclient_networks = ["10.77.0.0/23"]\n')
+    edit(bed, NO_SLOTS, 'client_networks = ["10.77.0.0/23"]\n')
     bed.tuchanka(*APPLY)
     query(bed, "pg1", "create role clerk superuser login password 'clerk'", "create sequence rounds")
     run_script(bed, VIP, TABLES + "".join(job.setup for job in JOBS))

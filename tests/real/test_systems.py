@@ -17,6 +17,7 @@ from tests.real.bed.driver import BED, Bed
 from tests.real.lab import wait_for
 from tests.real.test_deploy import APPLY
 from tests.real.test_single_server import ask, find_lost, writing
+from tests.topologies import spell_out_example
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
@@ -63,9 +64,9 @@ def new_bed(name: str, variant: str) -> Iterator[Bed]:
 
 
 def write_example(bed: Bed, stack: str) -> None:
-    text = (ROOT / "examples/servers.toml").read_text().partition("standby_vips")[0]
+    text = spell_out_example("servers").partition("standby_vips")[0]
     if stack == "patroni":
-        text = re.sub(r"fencing = .*", 'stack = "patroni"', text)
+        text = re.sub(r"fencing = .*", 'stack = "patroni"\npatroni.watchdog = "automatic"', text)
     bed.file.write_text(text.replace("[network]", f'ssh.config = "{bed.config}"\n[network]'))
 
 

@@ -8,7 +8,8 @@ import pytest
 from tests.patience import HANGS_S
 from tests.real.loopback import sshds
 from tests.real.test_old_labs import PREVIOUS_RELEASE, install
-from tests.real.test_team import ALL, Administrator, log_on, state_on
+from tests.real.test_team import ALL, TEXT, Administrator, log_on, state_on
+from tests.topologies import omit_weak_keys
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
@@ -16,7 +17,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 def test_the_last_release_works_until_this_version_records_a_change(tmp_path: Path) -> None:
     python = install(PREVIOUS_RELEASE, tmp_path).with_name("python")
     with sshds(tmp_path, ALL) as servers:
-        ann, bob = Administrator(tmp_path / "ann", servers), Administrator(tmp_path / "bob", servers)
+        ann, bob = (Administrator(tmp_path / name, servers, omit_weak_keys(TEXT)) for name in ("ann", "bob"))
 
         def run_release(lines: str) -> subprocess.CompletedProcess[str]:
             return subprocess.run(

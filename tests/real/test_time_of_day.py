@@ -15,7 +15,7 @@ from tuchanka.node.archive.paths import CHECKER
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
 ZONE = "Asia/Kolkata"
-TEXT = f'timezone = "{ZONE}"\n{RECOMMENDED}'
+TEXT = f'timezone = "{ZONE}"\narchive.full = "1d"\narchive.differential = "6h"\n{RECOMMENDED}'
 
 
 def test_the_work_begins_at_its_time(watched: Watched, tmp_path: Path) -> None:

@@ -29,6 +29,8 @@ profile = "fast"
 subnet = "192.168.89.0/24"
 host = "192.168.89.254"
 [sites.dc1]
+[clusters.tuchanka2]
+rejoin = "manual"
 [clusters.tuchanka2.nodes.tuchanka2a]
 address = "192.168.89.11"
 site = "dc1"
@@ -42,6 +44,7 @@ site = "dc1"
 port = 5432
 home = "tuchanka2a"
 failback = "automatic"
+synchronous = false
 """
 VIPS = f"""\
 primary_vip = {{ name = "krogan2", address = "{CLIENTS}.103" }}
@@ -194,7 +197,7 @@ class TestPatroni:
     @classmethod
     def started(cls, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
         text = add_client_network(PATRONI.replace("192.168.89.251", f"{CLIENTS}.251"))
-        text = text.replace('"tight"', '"tight", watchdog = "required"')
+        text = text.replace('watchdog = "automatic"', 'watchdog = "required"')
         text += f'proxy = {{ machines = {json.dumps(NODES)}, pooling = "transaction" }}\n'
         with start_pair(text, tmp_path_factory.mktemp("patroni")) as lab:
             yield lab

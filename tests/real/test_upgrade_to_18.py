@@ -8,9 +8,10 @@ import pytest
 from tests.real import client
 from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, INSTANCE, UP_S, RealLab, new_lab, wait_for
-from tests.real.pairs import EXAMPLE, HEALING, remove_keys
+from tests.real.pairs import EXAMPLE
 from tests.real.test_failover_slots import KEY, is_protected, read_consumers, start_consumers, wait_for_consumers
 from tests.real.upgrades import ASKS_FOR_VERSIONS
+from tests.topologies import NO_HEALING, add_keys
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -39,7 +40,7 @@ UPGRADE = ("upgrade", INSTANCE, "--to", "18", "--budget", "30", "--yes", "--meth
 def pair(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
     assert watched
     topology = tmp_path_factory.mktemp("slots") / "pair.toml"
-    manual = remove_keys(EXAMPLE, HEALING, reason="an upgrade pauses the rejoin, and no node fails")
+    manual = add_keys(EXAMPLE, cluster=NO_HEALING)  # an upgrade pauses the rejoin, and no node fails
     topology.write_text(manual.replace('"steady"', '"fast"') + KEY + ASKS_FOR_VERSIONS)
     with new_lab() as lab:
         lab.run("--topology", str(topology), "up", CLUSTER, seconds=UP_S)

@@ -5,6 +5,7 @@ VERSIONS = (15, 17, 18)
 ASKS_FOR_VERSIONS = """
 [clusters.other]
 witness = true
+rejoin = "manual"
 nodes.othera = { address = "192.168.89.61", site = "dc1" }
 nodes.otherb = { address = "192.168.89.62", site = "dc2" }
 """ + "".join(
@@ -13,6 +14,8 @@ nodes.otherb = { address = "192.168.89.62", site = "dc2" }
 postgresql = {version}
 port = 54{version}
 home = "othera"
+synchronous = false
+failover_slots = false
 primary_vip = {{ name = "unused{version}", address = "192.168.89.2{version}" }}
 """
     for version in VERSIONS

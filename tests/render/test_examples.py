@@ -19,9 +19,9 @@ EXAMPLES = sorted(FOLDER.glob("*.toml"))
 def test_the_lint_finds_nothing(example: Path):
     topology = load(example)
     said = lint(topology)
-    if topology.on_servers:  # only the user can name a receiver
-        assert said[-1].where == "notify"
-        said = said[:-1]
+    if topology.on_servers:  # only the user can name a passphrase and a receiver
+        assert [problem.where for problem in said[-2:]] == ["archive", "notify"]
+        said = said[:-2]
     assert [one for one in said if one.severity == "error"] == []
     # With two nodes a commit can't wait for a standby without depending on it.
     lossy = [cluster for cluster in topology.clusters if len(cluster.nodes) == 2]

@@ -1,10 +1,10 @@
 """Routed sites, and the three ways to a primary: what is rendered, refused and predicted for each."""
 
 import re
-from pathlib import Path
 
 import pytest
 
+from tests.topologies import spell_out_example
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.machines.base import CLIENT, Cut
 from tuchanka.machines.providers.bridge import find_routed_addresses, render_cuts
@@ -15,7 +15,7 @@ from tuchanka.topology.endpoint import find_endpoint
 from tuchanka.topology.load import parse
 from tuchanka.trials.faults.network import between_sites
 
-ROUTED = (Path(__file__).parents[2] / "examples/routed.toml").read_text()
+ROUTED = spell_out_example("routed")
 HOST_LIST = re.sub(r"(?m)^proxy = .*", "", ROUTED)
 VIP = 'primary_vip = { name = "shop", address = "192.168.71.101" }\n'
 ONE_SUBNET = re.sub(r"192\.168\.7[23]\.", "192.168.71.", HOST_LIST)

@@ -35,6 +35,7 @@ address = "192.0.2.2"
 site = "two"
 {b}
 [clusters.pair.instances.orders]
+synchronous = false
 port = 5432
 home = "a"
 primary_vip = {{ name = "orders", address = "192.0.2.3" }}

@@ -286,6 +286,7 @@ class _Change:
                 plan_with_watchdogs(
                     self.deployment,
                     self.topology,
+                    self.text,
                     postpone=bool(options.renew),
                     take_over=options.take_over,
                     measure=options.measure_watchdogs,

@@ -62,6 +62,7 @@ class Call:
     adopted: bool = False
     managed: bool = True
     warned: bool = False
+    knows_new_defaults: bool = False
 
     def allow_slow_machines(self) -> None:
         """Wait for slow machines until the call ends, for as long as suits the command."""

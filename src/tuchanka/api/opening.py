@@ -10,6 +10,7 @@ from pathlib import Path
 
 from tuchanka.api.call import Call
 from tuchanka.api.running import HOLD, run
+from tuchanka.api.unapplied_defaults import keep_applied_defaults, keep_defaults_of_servers
 from tuchanka.base.errors import (
     DeadlineExceeded,
     DeploymentBusy,
@@ -66,6 +67,10 @@ DEPLOYED = MANAGED | {
     *("render", "archive", "roles", "watchdog", "reboot", "hand-back", "acceptance", "events"),
 }
 """The commands that accept servers that ``apply`` has deployed. Other commands fail when they load the topology."""
+ABOUT_THE_FILE = FROM_FILES | {"plan", "apply", "render", "doctor", "faults", "destroy"}
+"""The commands that take a file's omitted keys as this version defines them, whatever its deployment has."""
+ON_ANY_MACHINE = frozenset({"exec", "logs"})
+"""The commands that need only a machine of the servers, and nothing of their clusters."""
 BESIDE_REJOIN = frozenset({"test", "fault", "patience", "power-on", "power-off", "reset", "fence", "move"})
 """The commands that hold the lock while nodes may rejoin by themselves."""
 REPAIRS = frozenset(
@@ -101,7 +106,11 @@ def locate_lab(call: Call) -> Path:
 def load_topology(call: Call) -> tuple[Topology, str]:
     """Return the call's topology and its text: the given file, else the lab's copy, else the built-in topology."""
     if call.topology is not None:
-        return _load_given(call), call.text or ""
+        topology = _load_given(call)
+        if not (topology.on_servers or call.command in ABOUT_THE_FILE):
+            applied_text = TOPOLOGY.read(locate_lab(call))
+            topology = keep_applied_defaults(call, topology, applied_text) if applied_text else topology
+        return topology, call.text or ""
     folder = StateFolder(locate_lab(call))
     if folder.topology_file.exists():
         topology = _load_copy(folder)
@@ -219,9 +228,14 @@ def require_root(call: Call, provider: str, purpose: str) -> None:
 
 
 def open_as_described(call: Call) -> Lab | Servers:
-    """Return the lab, or the servers as the topology file describes them; no server is contacted."""
+    """Return the lab, or the servers as the topology file describes them, with the defaults that they have."""
     topology, _ = load_topology(call)
-    return Servers(topology, copy=folder_of(topology)) if topology.on_servers else open_lab(call)
+    if not topology.on_servers:
+        return open_lab(call)
+    copy = folder_of(topology)
+    if call.topology and not (topology.adopted or call.command in ON_ANY_MACHINE):
+        topology = keep_defaults_of_servers(call, topology, copy)
+    return Servers(topology, copy=copy)
 
 
 def open_as_deployed(call: Call) -> Lab | Servers:
@@ -235,6 +249,8 @@ def _require_deployed(call: Call, servers: Servers, wanted: Topology) -> Servers
     if not servers.is_deployed:
         what = "nothing is deployed on these servers"
         raise DeploymentError(what, where=wanted.source, hint="run 'tuchanka apply'", code="not-deployed")
+    if call.topology:
+        wanted = keep_applied_defaults(call, wanted, servers.folder.read_topology())
     if differing := differences(servers.topology, replace(wanted, ssh=servers.topology.ssh)):
         call.frontend.warn(f"{wanted.source} has changes that aren't applied yet: {in_short(differing)}")
     return servers

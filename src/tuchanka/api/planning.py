@@ -49,7 +49,7 @@ class Proposal:
 
 def plan_changes(call: Call) -> Proposal:
     """Compare the call's topology with its deployment, without a lock and without changing anything."""
-    topology, _ = load_topology(call)
+    topology, text = load_topology(call)
     if topology.adopted:
         with call.frontend.show_progress() as progress, progress.step("compare", topology.name):
             adopted = run(plan_adopted(open_as_described(call)))
@@ -62,7 +62,7 @@ def plan_changes(call: Call) -> Proposal:
         unless = f"; if that command has ended: {change.abandon().advise()}" * (change.state == "running")
         call.frontend.warn(f"{change}{unless}")
     with call.frontend.show_progress() as progress, progress.step("compare", topology.name):
-        found = run(plan_with_watchdogs(deployment, inherit_timing(deployment, topology)))
+        found = run(plan_with_watchdogs(deployment, inherit_timing(deployment, topology), text))
     for change in (change for change in changes if change.has_control):
         return Proposal(found.topology, found.plan, refusal=f"the {change.subject} has to end first")
     try:

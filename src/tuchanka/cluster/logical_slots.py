@@ -13,9 +13,9 @@ from tuchanka.base.waiting import apart, wait_until
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.node.postgres.psql import as_owner, command, psql
-from tuchanka.postgres.logical_slots import LOST, SYNC_SINCE, TRANSIENT, Slot, SlotState, judge_slots
+from tuchanka.postgres.logical_slots import LOST, TRANSIENT, Slot, SlotState, judge_slots
 from tuchanka.postgres.readiness import SLOTS
-from tuchanka.topology.instance import Instance
+from tuchanka.topology.instance import SYNC_SINCE, Instance
 from tuchanka.topology.types import Cluster
 
 ASK_S, SYNC_S = 10.0, 60.0

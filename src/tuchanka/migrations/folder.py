@@ -21,6 +21,7 @@ STEPS: tuple[tuple[int, Callable[[State], None]], ...] = (
     (3, records.infer_stages),
     (3, records.convert_disk_sizes),
     (3, open_changes.convert_open_changes),
+    (FORMAT, topology.record_changed_defaults),
 )
 """Each step with the format that it leads to, in their order. A step only edits the ``State``."""
 PATTERNS = ("*.json", "*.toml", STAMP.name, "topologies/*", "moves/*", "changes/*", "changes/*/*")

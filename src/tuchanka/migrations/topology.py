@@ -1,16 +1,23 @@
 """Rewrites the topologies that earlier versions have stored, so that they mean what they meant then."""
 
 import hashlib
+import re
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
+from typing import Any
 
+from tuchanka.cluster.state_store.record import FORMAT
+from tuchanka.migrations.changed_defaults import write_old_defaults
 from tuchanka.migrations.helper_switches import remove_helper_switches
 from tuchanka.migrations.single_messages import replace_single_messages
 from tuchanka.migrations.state import State
 
 TEXT_STEPS: tuple[Callable[[str], str], ...] = (remove_helper_switches, replace_single_messages)
-"""A recorded run has no format number, so each step returns a text that needs no change as it is."""
+"""A recorded run may have no format number, so each step returns a text that needs no change as it is."""
+FORMAT_COMMENT = "# Recorded by tuchanka in format "
 TOPOLOGY_FILES = ("topology.toml", "topologies/*.toml", "changes/retired/*.toml", "changes/notes/replaced.*")
+JOURNAL = "changes/journal.json"
 
 
 def upgrade_topology(text: str) -> str:
@@ -26,17 +33,52 @@ def upgrade_stored_topologies(state: State) -> None:
     rewrite_topologies(state, upgrade_topology)
 
 
+def record_changed_defaults(state: State) -> None:
+    """Write the defaults of the folder's format into its topologies, wherever the present defaults differ."""
+    rewrite_topologies(state, partial(write_old_defaults, old_format=_read_format(state.read_json("lab.json"))))
+
+
+def upgrade_applied_topology(text: str, marker: dict[str, Any]) -> str:
+    """Return the topology of a state that has this lab.json, as this version has to read it."""
+    return write_old_defaults(upgrade_topology(text), _read_format(marker))
+
+
+def _read_format(marker: dict[str, Any]) -> int:
+    return int(marker.get("format", marker.get("version", 0)))
+
+
+def upgrade_recorded_topology(text: str) -> str:
+    """Return the topology of a recorded run as this version has to read it, by the format in its last line."""
+    stamp = re.search(rf"^{FORMAT_COMMENT}(\d+)\n\Z", text, re.MULTILINE)
+    return write_old_defaults(upgrade_topology(text), int(stamp[1]) if stamp else 0)
+
+
+def stamp_topology(text: str) -> str:
+    """Return a topology with a last line that says which defaults its omitted keys have."""
+    return f"{text.rstrip()}\n{FORMAT_COMMENT}{FORMAT}\n"
+
+
 def rewrite_topologies(state: State, rewrite: Callable[[str], str]) -> None:
     """Rewrite each stored topology, and the hashes by which the watchdogs' record refers to those of changes."""
     for name in (name for pattern in TOPOLOGY_FILES for name in state.list(pattern)):
         if text := state.read_text(name):
             state.files[name] = rewrite(text)
     new_hashes = {}
-    for name in state.list("changes/[0-9]*.json"):
-        change = state.read_json(name)
+
+    def rewrite_change(change: dict[str, Any]) -> dict[str, Any]:
         if (text := rewrite(change["topology"])) != change["topology"]:
             new_hashes[_hash(change["topology"])] = _hash(text)
-            state.write_json(name, change | {"topology": text})
+        return change | {"topology": text}
+
+    for name in state.list("changes/[0-9]*.json"):
+        if (change := rewrite_change(state.read_json(name))) != state.read_json(name):
+            state.write_json(name, change)
+    if journal := state.read_json(JOURNAL):
+        for entry in (entry for entry in journal["entries"] if entry["kind"] == "apply"):
+            entry["runs"] = [*map(rewrite_change, entry.get("runs", ()))]
+            replaced = entry.get("notes", {}).get("replaced", {})
+            replaced |= {node: rewrite(text) for node, text in replaced.items()}
+        state.write_json(JOURNAL, journal)
     if new_hashes and (watchdogs := state.read_json("watchdogs.json")):
         begun = {new_hashes.get(old, old): factors for old, factors in watchdogs["begun"].items()}
         state.write_json("watchdogs.json", watchdogs | {"begun": begun})

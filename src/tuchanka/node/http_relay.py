@@ -3,7 +3,8 @@
 Patroni listens with TLS on 127.0.0.1. A connection that begins with a TLS handshake is passed on unchanged, so it
 stays encrypted up to Patroni. Any other is wrapped in TLS. This file runs on the nodes, with the standard library.
 
-Arguments: the node's addresses with commas between them, the port, and the authority of Patroni's certificate.
+Arguments: the node's addresses with commas between them, the port, the authority of Patroni's certificate, and the
+HTTP methods that are allowed without TLS; with none, all are.
 """
 
 import asyncio
@@ -11,6 +12,7 @@ import errno
 import socket
 import ssl
 import sys
+from collections.abc import Sequence
 from contextlib import closing, suppress
 from functools import partial
 
@@ -18,6 +20,7 @@ PATRONI = "127.0.0.1"
 HANDSHAKE = b"\x16"
 """The first byte of a TLS connection (RFC 8446, 5.1)."""
 CHUNK_BYTES = 65536
+REFUSAL = b"HTTP/1.0 403 Forbidden\r\nContent-Type: text/plain\r\n\r\nThis request needs HTTPS.\n"
 SILENT_S, RETRY_S = 30.0, 0.05
 
 
@@ -30,15 +33,32 @@ async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> No
 
 
 async def relay(
-    port: int, context: ssl.SSLContext, from_client: asyncio.StreamReader, to_client: asyncio.StreamWriter
+    port: int,
+    context: ssl.SSLContext,
+    methods: Sequence[str],
+    from_client: asyncio.StreamReader,
+    to_client: asyncio.StreamWriter,
 ) -> None:
-    """Serve one connection. Where Patroni does not answer, the client sees a closed connection."""
+    """Serve one connection, on which Patroni answers one request. If it doesn't, the client sees the connection end.
+
+    Unless ``methods`` is empty, a plain request with another method is refused, so no client gets used to sending
+    the API's password unencrypted.
+    """
     with closing(to_client), suppress(OSError, TimeoutError):
         async with asyncio.timeout(SILENT_S):
             first = await from_client.read(CHUNK_BYTES)
+            while methods and first.isalpha() and len(first) < CHUNK_BYTES:  # the method may arrive in parts
+                first += await from_client.read(CHUNK_BYTES) or b" "
         if not first:
             return
         wrapping = None if first.startswith(HANDSHAKE) else context
+        if wrapping and methods and first.partition(b" ")[0].decode(errors="replace") not in methods:
+            to_client.write(REFUSAL)
+            to_client.write_eof()
+            async with asyncio.timeout(SILENT_S):  # a close with unread bytes would reset the connection
+                while await from_client.read(CHUNK_BYTES):
+                    pass
+            return
         connecting = asyncio.open_connection(PATRONI, port, ssl=wrapping)
         async with asyncio.timeout(SILENT_S):
             from_patroni, to_patroni = await connecting
@@ -55,13 +75,13 @@ async def relay(
                 await answer
 
 
-async def listen(address: str, port: int, context: ssl.SSLContext) -> asyncio.Server:
+async def listen(address: str, port: int, context: ssl.SSLContext, methods: Sequence[str]) -> asyncio.Server:
     """Take the port once Patroni listens on 127.0.0.1, and never while Patroni is configured to use it itself."""
     while True:
         try:
             _, probe = await asyncio.open_connection(PATRONI, port, ssl=context)
             probe.close()
-            return await asyncio.start_server(partial(relay, port, context), address, port)
+            return await asyncio.start_server(partial(relay, port, context, methods), address, port)
         except ConnectionError:
             await asyncio.sleep(RETRY_S)
         except OSError as error:
@@ -70,11 +90,11 @@ async def listen(address: str, port: int, context: ssl.SSLContext) -> asyncio.Se
             await asyncio.sleep(1)
 
 
-async def serve(address: str, port: int, context: ssl.SSLContext) -> None:
+async def serve(address: str, port: int, context: ssl.SSLContext, methods: Sequence[str]) -> None:
     """Serve one address once the node has it; the other address does not wait for that."""
     while not is_local(address):  # noqa: ASYNC110 - nothing announces it
         await asyncio.sleep(1)
-    await (await listen(address, port, context)).serve_forever()
+    await (await listen(address, port, context, methods)).serve_forever()
 
 
 def is_local(address: str) -> bool:
@@ -85,10 +105,10 @@ def is_local(address: str) -> bool:
     return False
 
 
-async def main(addresses: str, port: str, authority: str) -> None:
+async def main(addresses: str, port: str, authority: str, *methods: str) -> None:
     """Serve until the unit is stopped."""
     context = ssl.create_default_context(cafile=authority)
-    await asyncio.gather(*(serve(address, int(port), context) for address in addresses.split(",")))
+    await asyncio.gather(*(serve(address, int(port), context, methods) for address in addresses.split(",")))
 
 
 if __name__ == "__main__":

@@ -8,9 +8,8 @@ from typing import Any
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.base.system_paths import PATHS
 from tuchanka.node.slots.rules import STREAM_SLOT, SyncSettings, name_stream_slot
-from tuchanka.topology.instance import Instance
+from tuchanka.topology.instance import SYNC_SINCE, Instance
 
-SYNC_SINCE = 17
 LOST = "would not survive a failover: "
 SLOT_OVERRIDES = f"{PG_SOCKETS}/slot-guard-"
 TIMEOUT_OVERRIDES = f"{PG_SOCKETS}/timeouts-"

@@ -6,6 +6,7 @@ from typing import Any
 from tuchanka.base.errors import Problem
 from tuchanka.base.instance_paths import overlap
 from tuchanka.base.system_paths import PATHS
+from tuchanka.topology.defaults import derive_backup_intervals
 from tuchanka.topology.explain import shown
 from tuchanka.topology.found import SERVERS
 from tuchanka.topology.model import Table
@@ -52,10 +53,15 @@ def check_archive(model: Table) -> Iterator[Problem]:
     yield from check_repository_host(model, (archive.host or "").partition(":")[0])
     if archive.keep_s % DAY_S:
         yield Problem("archive.keep", "is not a whole number of days", 'use a value such as "14d"')
-    if archive.differential_s > archive.full_s:
+    full_s, differential_s = derive_backup_intervals(archive)
+    if differential_s > full_s:
         yield Problem("archive.differential", "is longer than archive.full", "set it to at most archive.full")
-    for key, interval in (("backup_at", "full"), ("verify_at", "verify"), ("test_restore_at", "test_restore")):
-        if getattr(archive, key) and (getattr(archive, f"{interval}_s") or 1) % DAY_S:
+    for key, interval, seconds in (
+        ("backup_at", "full", full_s),
+        ("verify_at", "verify", archive.verify_s),
+        ("test_restore_at", "test_restore", archive.test_restore_s),
+    ):
+        if getattr(archive, key) and (seconds or 1) % DAY_S:
             yield Problem(
                 f"archive.{key}", "needs an interval of whole days", f'set {interval} to a value such as "7d"'
             )

@@ -9,6 +9,11 @@ _PART = re.compile(r"([0-9]{1,6}) ?((?:second|sec|minute|min|hour|hr|day|week)s?
 DURATION = re.compile(rf"(?=[1-9]){_PART.pattern}( ?{_PART.pattern}){{0,4}}")
 
 
+def read_wait(value: object) -> int:
+    """Return the seconds of a duration that may be ``0s``, or raise ``ValueError(what, hint)``."""
+    return 0 if value == "0s" else read_duration(value)
+
+
 def read_duration(value: object) -> int:
     """Return the seconds, or raise ``ValueError(what, hint)``."""
     text = require_text(value)

@@ -1,7 +1,7 @@
 """Changes single keys in the text of a topology, however its TOML is spelled, and keeps its comments. Pure."""
 
 import tomllib
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, TypeAlias
 
@@ -26,6 +26,21 @@ def set_key(text: str, path: KeyPath, value: str | int | list[str] | None) -> st
         if _without_empty(tomllib.loads(edited), path) == _without_empty(expected, path):
             return edited
     return tomlkit.dumps(expected)
+
+
+def set_keys(text: str, values: Mapping[tuple[str, ...], str | int]) -> str:
+    """Return the text with several values, by their paths; for a long file that is faster than ``set_key``."""
+    expected = tomllib.loads(text)
+    with suppress(TOMLKitError, tomllib.TOMLDecodeError):
+        document = tomlkit.parse(text if text.endswith("\n") else f"{text}\n")
+        for path, value in values.items():
+            _assign(expected, path, value)
+            _assign(document, path, value)
+        if tomllib.loads(edited := tomlkit.dumps(document)) == expected:
+            return edited
+    for path, value in values.items():
+        text = set_key(text, path, value)
+    return text
 
 
 def _assign(table: Any, path: KeyPath, value: str | int | list[str] | None) -> None:

@@ -65,7 +65,9 @@ class Fencing:
         bool,
         Key(
             "for a cluster of synchronous pairs: promote the standby as soon as the old primary can no longer "
-            "acknowledge a commit, without waiting for its reset",
+            "acknowledge a commit, without waiting for its reset; by default true for such a cluster under "
+            "Pacemaker with the level `watchdog`",
+            default=None,
             change="in place",
         ),
     ] = False
@@ -103,15 +105,18 @@ class Patroni:
         Literal["off", "automatic", "required"],
         Key(
             "whether the watchdog resets a primary whose Patroni stops renewing the leader lock: `off`, "
-            "`automatic` (if the node has a watchdog), or `required` (a node without a watchdog is not promoted)"
+            "`automatic` (if the node has a watchdog), or `required` (a node without a watchdog is not promoted); "
+            "by default `required`",
+            default=None,
         ),
     ] = "automatic"
     keys: Mapping[str, int] = field(default_factory=dict)
     plain_api: Annotated[
-        bool,
+        Literal["read", True, False],
         Key(
-            "whether the REST API also accepts plain HTTP on its HTTPS port, for example for a load balancer's "
-            "health checks"
+            "which requests the REST API also accepts by plain HTTP on its HTTPS port: `read` for GET, HEAD and "
+            "OPTIONS, such as a load balancer's health checks, true for all, or false for none; by default `read`",
+            default=None,
         ),
     ] = True
 
@@ -140,31 +145,48 @@ class Synchronous:
         Literal["FIRST", "ANY"],
         Key("the method of `synchronous_standby_names`: `FIRST` (by priority) or `ANY` (quorum)", default="FIRST"),
     ]
-    count: Annotated[int, Key("the number of standbys that must confirm a commit", default=1, least=1, most=100)]
+    count: Annotated[
+        int,
+        Key(
+            "the number of standbys that must confirm a commit; by default 1, or under Patroni with several sites "
+            "the number of copies in the largest site",
+            default=None,
+            least=1,
+            most=100,
+        ),
+    ]
     other_site_first: Annotated[
-        bool, Key("list the standbys of other sites first in each node's `synchronous_standby_names`")
+        bool,
+        Key(
+            "list the standbys of other sites first in each node's `synchronous_standby_names`; by default true "
+            "under Pacemaker with `FIRST`, if a site has several copies but not all",
+            default=None,
+        ),
     ] = False
     fallback: Annotated[
         bool,
         Key(
             "for two copies: the primary commits alone while its standby is lost, and that standby is not promoted "
-            "until it has caught up"
+            "until it has caught up; by default true, but under Pacemaker only for two nodes with a witness",
+            default=None,
         ),
     ] = False
     max_wait_s: Annotated[
-        int | None,
+        int,
         Key(
             "with `fallback`, under Pacemaker: how long commits may wait for a standby that is busy but makes "
-            "progress; without the key, a batch job can make the primary run alone",
-            "Duration",
+            "progress; by default `10m`; with `0s`, a batch job can make the primary run alone",
+            "Wait",
             called="max_wait",
+            default=None,
         ),
-    ] = None
+    ] = 0
     crash_failover: Annotated[
         bool,
         Key(
             "with `fallback`, under Pacemaker: after a crash of the primary, the standby takes over if that is "
-            "clearly faster than the crash recovery"
+            "clearly faster than the crash recovery; by default true",
+            default=None,
         ),
     ] = False
     through_vip: Annotated[

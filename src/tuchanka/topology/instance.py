@@ -14,6 +14,9 @@ from tuchanka.topology.requirements import Requirements
 from tuchanka.topology.services import Job
 from tuchanka.topology.single_server import Inheritance
 
+SYNC_SINCE = 17
+"""The first major version of PostgreSQL that synchronizes logical slots."""
+
 
 @dataclass(frozen=True, slots=True)
 class Vip:
@@ -46,10 +49,14 @@ class Instance:
         Key(
             "PostgreSQL's TCP port; the cluster software reserves 2224, 3121 and 5403",
             "Port",
+            default=5432,
             hint="add an instance with that port, and copy the data with 'tuchanka move'",
         ),
     ]
-    home: Annotated[str, Key("the preferred node of the primary", "HostName", change="in place")]
+    home: Annotated[
+        str,
+        Key("the preferred node of the primary; by default the first", "HostName", default=None, change="in place"),
+    ]
     nodes: Annotated[
         tuple[str, ...],
         Key(
@@ -80,7 +87,7 @@ class Instance:
     synchronous: Annotated[
         Synchronous | None,
         Key(
-            "synchronous replication; without this table, replication is asynchronous",
+            "how commits wait for standbys; `false` makes replication asynchronous, so a failover can lose commits",
             default=None,
             all_keys="in place",
         ),
@@ -216,7 +223,13 @@ class Instance:
         bool, Key("answer HTTP role checks under Pacemaker, even with a VIP and no proxy", change="in place")
     ] = False
     failover_slots: Annotated[
-        bool, Key("keep logical slots that have the option `failover` through a failover", change="in place")
+        bool,
+        Key(
+            "keep logical slots that have the option `failover` through a failover; by default true from "
+            "PostgreSQL 17, unless `failback` or `settings` rule it out",
+            default=None,
+            change="in place",
+        ),
     ] = False
     accept_loss: Annotated[
         bool,

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import fields
+from dataclasses import fields, replace
 from functools import lru_cache
 from importlib import resources
 from pathlib import Path
@@ -14,6 +14,7 @@ from tuchanka.base.errors import InputError, Problem, TopologyError
 from tuchanka.base.files import printable, read_text
 from tuchanka.base.limits import parse_toml
 from tuchanka.topology.archive_places import FILE_KEYS, check_archive, resolve_place
+from tuchanka.topology.defaults import ClusterDefaults, derive_backup_intervals
 from tuchanka.topology.explain import EXAMPLE, dotted, problems, shown
 from tuchanka.topology.failover import (
     BMC_USER,
@@ -21,15 +22,14 @@ from tuchanka.topology.failover import (
     HYPERVISOR_LOGIN,
     Fencing,
     FencingDevice,
-    Patroni,
 )
 from tuchanka.topology.found import SERVERS
 from tuchanka.topology.instance import NO_VIP
 from tuchanka.topology.key import key_of
 from tuchanka.topology.machines import UNMEASURED_FACTOR
-from tuchanka.topology.model import Table, TopologyInput
+from tuchanka.topology.model import Table, TopologyInput, model_of
 from tuchanka.topology.monitoring import Notify
-from tuchanka.topology.network import ANYWHERE, PROXY, TLS_FILE_KEYS
+from tuchanka.topology.network import ANYWHERE, PROXY, TLS_FILE_KEYS, Site
 from tuchanka.topology.receivers import check_receivers
 from tuchanka.topology.service_hosts import check_proxy_hosts, list_running
 from tuchanka.topology.services import Accounts, Archive, Directory, Realm
@@ -135,6 +135,11 @@ def _parsed(text: str, source: str, folder: Path, existing: bool) -> Topology:
         reason = printable(" ".join(str(error).split()))[:200]
         what = f"isn't TOML: {reason}"
         raise TopologyError(what, where=source, hint=_about_syntax(text, reason), code="invalid-toml") from error
+    return build_topology(document, source, folder, existing=existing)
+
+
+def build_topology(document: dict[str, Any], source: str, folder: Path, *, existing: bool) -> Topology:
+    """Return the topology of a parsed file, whose shorthands are expanded in place; see ``parse`` for the rest."""
     try:
         model = TopologyInput.model_validate(expand_shorthands(document), context={EXISTING: existing})
     except ValidationError as error:
@@ -263,7 +268,7 @@ def _numbers(cluster: Table) -> dict[str, int]:
 
 
 def _site(model: Table, site: str, key: str) -> Iterator[Problem]:
-    if site not in model.sites:
+    if model.sites and site not in model.sites:
         yield Problem(key, f"there is no site {shown(site)}", f"choose from: {', '.join(model.sites)}")
 
 
@@ -283,7 +288,7 @@ def _instance_contradictions(key: str, cluster: Table, instance: Table) -> Itera
             )
     if names and "pg_cron" not in instance.extensions:
         yield Problem(f"{key}.jobs", "need pg_cron", 'write extensions = ["pg_cron"]')
-    if instance.home not in nodes:
+    if instance.home and instance.home not in nodes:
         what = f"the instance has no node {shown(instance.home)}"
         yield Problem(f"{key}.home", what, f"choose from: {', '.join(nodes)}")
 
@@ -376,6 +381,7 @@ def _topology(model: Table, source: str, folder: Path) -> Topology:
         managed=(model.provider != SERVERS or bool(model.network)) if model.managed is None else model.managed,
         network=_build(model.network, host=model.network.host or ANYWHERE.host) if model.network else ANYWHERE,
         ssh=_build(model.ssh, config=_file(folder, model.ssh.config)),
+        sites=_value(model.sites, tuple[Site, ...]) or _derive_sites(model),
         clusters=tuple(_cluster(name, cluster, model, folder) for name, cluster in model.clusters.items()),
         archive=_archive(model, folder),
         notify=model.notify and _build_notify(model.notify, folder),
@@ -389,6 +395,15 @@ def _topology(model: Table, source: str, folder: Path) -> Topology:
     return made
 
 
+def _derive_sites(model: Table) -> tuple[Site, ...]:
+    """Return the sites that the machines name, in alphabetical order."""
+    machines = [*model.services.values(), *filter(None, [model.witness])]
+    for cluster in model.clusters.values():
+        machines += (*cluster.nodes.values(), *cluster.replicas.values())
+    names = sorted({machine.site for machine in machines})
+    return tuple(_build(model_of(Site)(), name=name) for name in names)
+
+
 def _build_notify(notify: Table, folder: Path) -> Notify:
     receivers = tuple(
         _build(table, name=name, **_files(folder, {"url_file": table.url_file, "secret_file": table.secret_file}))
@@ -398,13 +413,17 @@ def _build_notify(notify: Table, folder: Path) -> Notify:
 
 
 def _cluster(name: str, cluster: Table, model: Table, folder: Path) -> Cluster:
+    defaults = ClusterDefaults(model, cluster)
     instances = tuple(
         _build(
             instance,
-            name=one,
+            name=instance_name,
             primary_vip=_build(instance.primary_vip) if instance.primary_vip else NO_VIP,
-            nodes=tuple(cluster.nodes if instance.nodes is None else instance.nodes),
-            postgresql=instance.postgresql or cluster.postgresql or model.postgresql,
+            nodes=defaults.list_copies(instance),
+            home=instance.home or defaults.list_copies(instance)[0],
+            postgresql=defaults.derive_version(instance),
+            synchronous=defaults.derive_synchronous(instance),
+            failover_slots=defaults.derive_failover_slots(instance),
             proxy=instance.proxy
             and _build(
                 instance.proxy,
@@ -413,11 +432,8 @@ def _cluster(name: str, cluster: Table, model: Table, folder: Path) -> Cluster:
             ),
             requires=instance.requires and _build(instance.requires, files=_files(folder, instance.requires.files)),
         )
-        for one, instance in cluster.instances.items()
+        for instance_name, instance in cluster.instances.items()
     )
-    asked = cluster.patroni
-    keys = asked.model_dump(exclude={"profile", "watchdog", "plain_api"}, exclude_none=True)
-    patroni = Patroni(asked.profile, asked.watchdog, keys, asked.plain_api)
     nodes: tuple[Node, ...] = tuple(
         _build(cluster.nodes[node], name=node, number=number) for node, number in _numbers(cluster).items()
     )
@@ -427,8 +443,10 @@ def _cluster(name: str, cluster: Table, model: Table, folder: Path) -> Cluster:
         name=name,
         nodes=nodes,
         instances=instances,
-        fencing=_fencing(cluster, model, folder),
-        patroni=patroni,
+        witness=defaults.derive_witness(),
+        rejoin=defaults.derive_rejoin(),
+        fencing=replace(_fencing(cluster, model, folder), commit_fence=defaults.derive_commit_fence()),
+        patroni=defaults.derive_patroni(),
         replicas=tuple(_build(table, name=replica) for replica, table in sorted(cluster.replicas.items())),
         reset_factor=UNMEASURED_FACTOR if is_deployed_to_servers else model.limits.watchdog_factor,
     )
@@ -447,12 +465,12 @@ def _fencing(cluster: Table, model: Table, folder: Path) -> Fencing:
     """Return how the cluster's nodes are fenced; password files are looked for from ``folder``."""
     asked = cluster.fencing
     if not traits_of(cluster.stack).fences:
-        return Fencing((), commit_fence=asked.commit_fence)
+        return Fencing(())
     if "device" not in asked.levels:
-        return Fencing(tuple(asked.levels), commit_fence=asked.commit_fence)
+        return Fencing(tuple(asked.levels))
     switched = [name for name, node in cluster.nodes.items() if node.bmc or name in asked.devices]
     devices = tuple(_device(name, cluster, model, folder) for name in switched)
-    return Fencing(tuple(asked.levels), devices, asked.commit_fence)
+    return Fencing(tuple(asked.levels), devices)
 
 
 def _device(node: str, cluster: Table, model: Table, folder: Path) -> FencingDevice:
@@ -477,8 +495,11 @@ def _archive(model: Table, folder: Path) -> Archive | None:
     def locate_files(table: Table) -> dict[str, str | None]:
         return _files(folder, {key: getattr(table, key) for key in FILE_KEYS})
 
+    full_s, differential_s = derive_backup_intervals(asked)
     made: Archive = _build(
         asked,
+        full_s=full_s,
+        differential_s=differential_s,
         host=asked.host and asked.host.partition(":")[0],
         backup_from="primary" if asked.host else asked.backup_from,
         second=asked.second

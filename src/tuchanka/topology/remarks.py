@@ -1,5 +1,8 @@
 """The keys and the words that the lints of both stacks share."""
 
+from collections import Counter
+from collections.abc import Iterator
+
 from tuchanka.base.errors import Problem
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster
@@ -22,3 +25,17 @@ def describe_fallback(key: str, stack: str, *, standby_s: float, primary_s: floa
         f"{primary_s:.0f} s after the loss of the primary; new commits are then on one node only"
     )
     return Problem(key, what, "accept that, or add a third node and remove fallback", "warning")
+
+
+def advise_synchronous(instance: Instance) -> str:
+    """Return what makes an asynchronous instance synchronous."""
+    return "configure synchronous replication" if instance.found else "remove synchronous = false"
+
+
+def warn_of_neighbours(cluster: Cluster, instance: Instance, hint: str) -> Iterator[Problem]:
+    """Warn if an instance has several sites, but the standbys in the primary's site suffice to confirm a commit."""
+    sites = Counter(cluster.node(node).site for node in instance.nodes)
+    site, copies = sites.most_common(1)[0]
+    if instance.synchronous and len(sites) > 1 and copies > instance.synchronous.count:
+        what = f"commits can be confirmed within the site {site}, and are then lost with that site"
+        yield Problem(f"{instance_key(cluster, instance)}.synchronous", what, hint, "warning")

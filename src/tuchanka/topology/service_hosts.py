@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from tuchanka.base.errors import Problem
+from tuchanka.topology.defaults import ClusterDefaults
 from tuchanka.topology.explain import dotted, shown
 from tuchanka.topology.model import Table
 from tuchanka.topology.network import PROXY
@@ -16,7 +17,7 @@ def list_running(model: Table, service: str) -> list[str]:
 
 def check_proxy_hosts(key: str, model: Table, cluster: Table, proxy: Table) -> Iterator[Problem]:
     """Yield a problem for each machine that cannot be a proxy of the cluster."""
-    witness = [model.witness.name] if model.witness and cluster.witness else []
+    witness = [model.witness.name] if model.witness and ClusterDefaults(model, cluster).derive_witness() else []
     for index, name in enumerate(proxy.machines):
         if name not in {*list_running(model, PROXY), *cluster.nodes, *witness}:
             hint = f'name a node of the cluster or its witness, or add [services.{name}] with runs = ["{PROXY}"]'
@@ -27,8 +28,7 @@ def check_proxy_hosts(key: str, model: Table, cluster: Table, proxy: Table) -> I
 
 def check_repository_host(model: Table, host: str) -> Iterator[Problem]:
     """Yield a problem unless ``host``, and no other machine, runs the repository."""
-    has_witness = model.witness and any(cluster.witness for cluster in model.clusters.values())
-    if host and host not in model.services and not (has_witness and host == model.witness.name):
+    if host and host not in model.services and not (model.witness and host == model.witness.name):
         hint = f'add [services.{host}] with runs = ["{REPOSITORY}"], or name the witness'
         yield Problem("archive.host", f"there is no machine {shown(host)} in [services]", hint)
     elif host in model.services and REPOSITORY not in model.services[host].runs:

@@ -98,20 +98,21 @@ class Archive:
     full_s: Annotated[
         int,
         Key(
-            "the interval between full backups",
+            "the interval between full backups; by default `7d`, or `keep` if that is shorter",
             "Duration",
             called="full",
-            default=86400,
+            default=None,
             change="services",
         ),
     ]
     differential_s: Annotated[
         int,
         Key(
-            "the time from the last backup of any kind to the next differential backup; at most `full`",
+            "the time from the last backup of any kind to the next differential backup; at most `full`, "
+            "by default `1d`",
             "Duration",
             called="differential",
-            default=21600,
+            default=None,
             change="services",
         ),
     ]
@@ -236,7 +237,7 @@ class Archive:
             "store only the changed blocks of a file in a differential backup, from the next full backup on",
             change="services",
         ),
-    ] = False
+    ] = True
     second: Annotated[
         SecondRepository | None,
         Key("a second repository, which gets all WAL and has backups of its own", all_keys="services"),

@@ -12,6 +12,8 @@ def expand_shorthands(document: dict[str, Any]) -> dict[str, Any]:
     for _, cluster in _list_tables(document.get("clusters")):
         for name, instance in _list_tables(cluster.get("instances")):
             _name_vips(instance, name.replace("_", "-").strip("-"))
+            if isinstance(is_synchronous := instance.get("synchronous"), bool):
+                instance["synchronous"] = {} if is_synchronous else None
             if isinstance(instance.get("proxy"), dict):
                 _rename_pgbouncer_keys(instance["proxy"])
     return document
@@ -21,6 +23,7 @@ def declare_shorthands(definitions: dict[str, Any]) -> None:
     """Add the same shorthands to the definitions of the JSON Schema."""
     vip, proxy = definitions["VipInput"], definitions["ProxyInput"]["properties"]
     vip |= {"type": ["object", "string"], "pattern": vip["properties"]["address"]["pattern"]}
+    definitions["SynchronousInput"]["type"] = ["object", "boolean"]
     proxy |= {parameter: proxy[key] for parameter, key in PGBOUNCER_KEYS.items()}
 
 

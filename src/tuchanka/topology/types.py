@@ -99,8 +99,8 @@ class Cluster:
     witness: Annotated[
         bool,
         Key(
-            "whether the witness is the cluster's quorum device; an even number of nodes needs a witness",
-            default=False,
+            "whether the witness is the cluster's quorum device; by default true for an even number of nodes",
+            default=None,
             change="members",
         ),
     ]
@@ -119,7 +119,9 @@ class Cluster:
         Literal["manual", "automatic"],
         Key(
             "`automatic`: failed nodes rejoin by themselves where that discards no acknowledged commit, and the "
-            "cluster starts after a blackout; `manual`: Pacemaker's nodes wait for `tuchanka restore`",
+            "cluster starts after a blackout; `manual`: Pacemaker's nodes wait for `tuchanka restore`; by default "
+            "`automatic`, except with `helpers.stock`",
+            default=None,
             change="in place",
         ),
     ] = "manual"
@@ -195,9 +197,9 @@ class Topology:
     sites: Annotated[
         tuple[Site, ...],
         Key(
-            "a table for each site (data centre); at least one is required",
+            "a table for each site (data centre); by default the sites that the machines name",
             names="GroupName",
-            least=1,
+            default={},
             all_keys="in place",
         ),
     ]
@@ -278,6 +280,11 @@ class Topology:
     def adopted(self) -> bool:
         """Whether its clusters were created without tuchanka, and have their own names and files."""
         return self.on_servers and self.network == ANYWHERE
+
+    @property
+    def has_archive_on_witness(self) -> bool:
+        """Whether the witness is the repository host, which it can be without voting for any cluster."""
+        return bool(self.witness and self.archive and self.archive.host == self.witness.name)
 
     @property
     def subnets(self) -> tuple[IPv4Network, ...]:

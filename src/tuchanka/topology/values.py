@@ -22,7 +22,7 @@ from pydantic import (
 )
 
 from tuchanka.topology.body_template import check_template
-from tuchanka.topology.durations import DURATION, read_duration
+from tuchanka.topology.durations import DURATION, read_duration, read_wait
 from tuchanka.topology.matching import Matching, require_text
 from tuchanka.topology.storage import read_archive_directory, read_directory
 
@@ -492,6 +492,7 @@ RepositoryHost = Annotated[
 Url = Annotated[str, Matching(_URL, "isn't an address", 'use a value such as "http://10.0.0.1:2379"')]
 Duration = Annotated[int, BeforeValidator(read_duration), _like(DURATION)]
 """Seconds."""
+Wait = Annotated[int, BeforeValidator(read_wait), _like(re.compile(f"0s|{DURATION.pattern}"))]
 Limit = Annotated[str, BeforeValidator(_limit), _like(_LIMIT)]
 """A share of a disk, like ``25%``, or a number of bytes."""
 Endpoint = Annotated[

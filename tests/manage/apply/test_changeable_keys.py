@@ -15,7 +15,7 @@ from tuchanka.topology.fixed_keys import find_reason
 from tuchanka.topology.load import parse
 
 UNARCHIVED = PAIR.replace("port = 5432", "port = 5432\narchive = false")
-MANUAL = PAIR.replace('rejoin = "automatic"', "start_on_boot = false")
+MANUAL = PAIR.replace('rejoin = "automatic"', 'rejoin = "manual"\nstart_on_boot = false')
 IN_S3 = PAIR.replace('host = "qw"', 'endpoint = "s3.example.com"\nbucket = "backups"\nkey_file = "key"')
 NO_VIPS = PAIR.replace("primary_vip", "# ").replace("standby_vips", "# ")
 NIGHTLY = f'{PAIR}backup_at = "02:00"\n'
@@ -64,7 +64,6 @@ def test_an_instance_stops_archiving_only_with_prune_and_keeps_its_programs_unti
 
 @pytest.mark.parametrize("modes", [*permutations(("off", "automatic", "required"), 2)])
 def test_no_running_patroni_gets_another_mode_of_its_watchdog(modes: tuple[str, str]):
-    stack = 'stack = "patroni"'
-    steps = decide(*(PATRONI.replace(stack, f'{stack}\npatroni.watchdog = "{mode}"') for mode in modes))
+    steps = decide(*(PATRONI.replace('watchdog = "automatic"', f'watchdog = "{mode}"') for mode in modes))
     writing = [step for step in steps if any(path.endswith((".yml", ".vip")) for path in step.written_paths)]
     assert [(step.name, step.nodes) for step in writing] == [("restart stack prod", ("pg1", "pg2"))]

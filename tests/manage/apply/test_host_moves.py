@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from tests.conftest import ROOT
 from tests.manage.apply.test_timeouts import plan_between
 from tests.refusals import raises_code
+from tests.topologies import ASYNCHRONOUS, SYNCHRONOUS, spell_out_example
 from tuchanka.base.errors import DeploymentError
 from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.host_moves import BackupsLost
@@ -17,11 +17,11 @@ from tuchanka.node.archive.paths import CONF, SETTINGS
 from tuchanka.stacks.pacemaker.operate.witness import is_connected
 from tuchanka.topology.load import parse
 
-PAIR = (ROOT / "examples/servers.toml").read_text() + '[archive]\nhost = "qw"\npassphrase_file = "pass"\n'
+PAIR = spell_out_example("servers") + '[archive]\nhost = "qw"\npassphrase_file = "pass"\n'
 PATRONI = "".join(
-    'stack = "patroni"\n' if line.startswith("fencing") else line
-    for line in PAIR.splitlines(keepends=True)
-    if not line.startswith(("rejoin", "standby_vips", "synchronous"))
+    'stack = "patroni"\npatroni.watchdog = "automatic"\n' if line.startswith("fencing") else line
+    for line in PAIR.replace(SYNCHRONOUS, ASYNCHRONOUS).splitlines(keepends=True)
+    if not line.startswith(("rejoin", "standby_vips"))
 )
 SERVICE = '[services.{}]\naddress = "10.77.0.{}"\nsite = "dc3"\nruns = ["repository"]\n'
 both_stacks = pytest.mark.parametrize("text", [PAIR, PATRONI], ids=["pacemaker", "patroni"])

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.conftest import ROOT
+from tests.topologies import spell_out_example
 from tuchanka.base.errors import InputError
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.state import VipState
@@ -16,7 +16,7 @@ from tuchanka.stacks.common.readiness import read_inspected, with_reachability
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology
 
-EXAMPLE = (ROOT / "examples/servers.toml").read_text()
+EXAMPLE = spell_out_example("servers")
 CLOUD = EXAMPLE.replace('"10.77.0.13"', '"192.0.2.13"\nprivate_address = "172.16.0.4"')
 CLOUD = CLOUD.replace("[sites.dc3]", '[sites.dc3]\nsubnet = "192.0.2.0/24"')
 

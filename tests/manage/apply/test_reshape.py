@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from tests.manage.apply.test_timeouts import plan_between
 from tests.refusals import raises_code
+from tests.topologies import add_weak_keys
 from tuchanka.base.errors import DeploymentError, TopologyError
 from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.membership import narrow_to_stable_part
@@ -40,7 +41,7 @@ def topology(nodes: str, instances: str = "x", *, witness: bool | None = None, m
         lines.append(
             f'instances.{name} = {{ port = {5400 + ord(name)}, home = "n{nodes[0]}", primary_vip = {vip}{more} }}'
         )
-    return parse(HEAD + "\n".join(lines), "my.toml")
+    return parse(add_weak_keys(HEAD + "\n".join(lines)), "my.toml")
 
 
 def steps_between(was: Topology, now: Topology, *begun: Topology, prune: bool = True) -> tuple[Step, ...]:

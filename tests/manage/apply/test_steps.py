@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.refusals import raises_code
+from tests.topologies import ASYNCHRONOUS
 from tuchanka.base.errors import DeploymentError
 from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.ordering.refusals import refuse_low_standbys
@@ -153,7 +154,9 @@ def test_a_vip_that_comes_need_not_be_there_before():
 
 
 def test_nor_need_a_synchronous_standby():
-    more = variant(VIP, f'{VIP}\nsynchronous = {{ method = "ANY", count = 1 }}')
+    more = parse(
+        default_text().replace(ASYNCHRONOUS, 'synchronous = { method = "ANY", fallback = false }\n'), "my.toml"
+    )
     assert narrow_to_stable_part(more, [DEFAULT]).clusters == DEFAULT.clusters
     assert narrow_to_stable_part(more, [more]) == more
 

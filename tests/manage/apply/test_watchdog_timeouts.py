@@ -41,7 +41,12 @@ from tuchanka.topology.types import Topology
 
 TEXT = (EXAMPLES.parent / "tests/servers.toml").read_text()
 PACEMAKER = parse(TEXT, "my.toml")
-PATRONI = parse(TEXT.partition("standby_vips")[0].replace("witness = true", 'witness = true\nstack = "patroni"'), "")
+PATRONI = parse(
+    TEXT.partition("standby_vips")[0].replace(
+        "witness = true", 'witness = true\nstack = "patroni"\npatroni.watchdog = "automatic"'
+    ),
+    "",
+)
 TCO, SOFTDOG = Device("iTCO_wdt", "board"), Device("Software Watchdog", "board")
 FENCING = "stonith_watchdog_timeout_ms"
 FACTORS = st.integers(10, 100).map(lambda tenths: tenths / 10)

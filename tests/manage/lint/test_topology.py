@@ -174,11 +174,12 @@ def test_an_instance_on_one_node():
 
 
 def test_two_synchronous_nodes_do_not_survive_a_failover():
-    text = default_text() + "\n[clusters.tuchanka2.instances.krogan2.synchronous]\ncount = 1\n"
+    text = default_text().replace("synchronous = false", "synchronous.fallback = false")
     key = "clusters.tuchanka2.instances.krogan2.synchronous.count"
     assert found(text)[key] == (
         "error: requires every standby (1): losing any node, and therefore every failover, blocks commits until "
-        "the node is repaired; set fallback = true, add a node, or remove the table (asynchronous replication)"
+        "the node is repaired; use a pair (two nodes, a witness and the helpers), add a node, or set "
+        "synchronous = false"
     )
 
 

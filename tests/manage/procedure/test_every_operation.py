@@ -15,11 +15,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import ROOT
 from tests.docs.commands import parse
 from tests.fake_machines import FakeProvider
 from tests.manage.procedure.operations import Samples, build_procedures, find_builders
 from tests.refusals import raises_code
+from tests.topologies import spell_out_example
 from tuchanka.base.errors import DeadlineExceeded, InputError, MachineError, TuchankaError
 from tuchanka.cluster.deployment.folder import STAGES, StateFolder
 from tuchanka.cluster.deployment.model import Lab
@@ -44,7 +44,7 @@ from tuchanka.manage.procedure import record
 from tuchanka.manage.procedure.tasks import Procedure, Task, carry_out
 from tuchanka.topology.load import load
 
-TEXT = (ROOT / "examples/servers.toml").read_text().replace('provider = "servers"\n', "")
+TEXT = spell_out_example("servers").replace('provider = "servers"\n', "")
 TEXT = TEXT.replace("[network]\n", '[network]\nhost = "10.77.0.254"\n')
 TEXT += '[clusters.prod.replicas.reports]\naddress = "10.77.0.14"\nsite = "dc3"\n[archive]\nhost = "qw"\n'
 BUILDERS = [*find_builders()]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.conftest import ROOT
+from tests.topologies import spell_out_example
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.model import needed_by
 from tuchanka.manage.apply.planning.wanted import find_impact, parse_settings
@@ -12,7 +12,7 @@ from tuchanka.stacks.patroni.configuration import merge_ignored_slots, read_boot
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology
 
-PAIR = (ROOT / "examples/servers.toml").read_text()
+PAIR = spell_out_example("servers")
 ARCHIVE = '[archive]\nhost = "qw"\npassphrase_file = "passphrase"\nkeep = "2d"\n'
 
 

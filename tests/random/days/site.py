@@ -15,7 +15,6 @@ from tests.real.pairs import EXAMPLE
 from tuchanka.base.errors import DeadlineExceeded, MachineError
 from tuchanka.manage.lint import replicas
 from tuchanka.node.pair.settings import PairFiles
-from tuchanka.postgres.logical_slots import SYNC_SINCE
 from tuchanka.topology.types import Topology
 
 REPLICA, TABLESPACE = "reports", "/var/lib/postgresql/space"
@@ -34,9 +33,8 @@ CONSUME = "select pg_log_standby_snapshot(), pg_replication_slot_advance('consum
 
 def render_pair(version: int) -> str:
     """Return the topology without its archive; it lacks what this version of PostgreSQL cannot have."""
-    slots = "failover_slots = true\n" if version >= SYNC_SINCE else ""
     replica = REPLICA_TABLE if version >= replicas.LEAST_VERSION else ""
-    return f"{EXAMPLE}postgresql = {version}\n{SETTINGS}{slots}{replica}"
+    return f"{EXAMPLE}postgresql = {version}\n{SETTINGS}{replica}"
 
 
 def wait_briefly(question: Callable[[], object], polls: int, pause_s: float = 0.5) -> bool:

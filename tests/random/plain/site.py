@@ -37,7 +37,7 @@ from tuchanka.topology import archive_places, load
 from tuchanka.topology.types import Topology
 
 HERE, MEMORY, PREFIX = Path(__file__).parent, Path("/dev/shm"), "tuchanka-plain-"  # noqa: S108 - for mkdtemp
-ARCHIVE = 'archive.directory = "/site/archive"\n'
+ARCHIVE = 'archive = { directory = "/site/archive", full = "1d", differential = "6h", block_incremental = false }\n'
 REAL_UNITS = "pair-keeper@|archive-keeper|tuchanka-(replica|rescued|rejoin)"
 ECONOMISE = """
 sed -i 's/ sslmode=[^ ]* sslrootcert=[^ ]*pem//' postgresql.conf; rm -f /etc/tuchanka/replication-*.pem

@@ -14,11 +14,11 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.conftest import ROOT
 from tests.long.lane import locate_bed
 from tests.patience import HANGS_S
 from tests.real.bed.driver import BED, Bed
 from tests.real.lab import wait_for
+from tests.topologies import spell_out_example
 
 FIRST_CHAPTER = os.environ.get("FIRST_CHAPTER")
 APPLY = ("apply", "--prune", "--yes", "prod")
@@ -26,10 +26,10 @@ ARCHIVE = '\n[archive]\nhost = "qw"\npassphrase_file = "passphrase"\n'
 
 
 def render_pair(bed: Bed) -> str:
-    text = f'ssh.config = "{bed.config}"\n' + (ROOT / "examples/servers.toml").read_text()
+    text = f'ssh.config = "{bed.config}"\n' + spell_out_example("servers")
     if bed.installed == "patroni":
-        text = re.sub(r"(?m)^fencing = .*", 'stack = "patroni"', text)
-        text = re.sub(r"(?m)^synchronous = .*", "synchronous = { count = 1 }", text)
+        text = re.sub(r"(?m)^fencing = .*", 'stack = "patroni"\npatroni.watchdog = "automatic"', text)
+        text = re.sub(r"(?m)^synchronous = .*", "synchronous = { fallback = false }", text)
         text = re.sub(r"(?m)^standby_vips = .*\n", "", text)
     return text
 

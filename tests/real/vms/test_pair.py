@@ -6,15 +6,14 @@ import pytest
 
 from tests.real.conftest import Watched
 from tests.real.lab import INSTANCE, NODES, RealLab, new_lab, wait_for
-from tests.real.pairs import COMMIT_FENCE, HEALING, SYNCHRONOUS
 from tests.real.vms.lab import EXAMPLE, UP_S
+from tests.topologies import ASYNCHRONOUS, NO_HEALING
 from tuchanka.node.pair.settings import PairFiles
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long, pytest.mark.alone]
 
 # Emulation needs the example's timeouts, and leaves no CPU time for an archive or for notifications.
-TOPOLOGY = EXAMPLE.read_text().replace("witness = true\n", f"witness = true\n{COMMIT_FENCE}{HEALING}")
-TOPOLOGY = TOPOLOGY.partition("standby_vips")[0] + SYNCHRONOUS
+TOPOLOGY = EXAMPLE.read_text().replace(NO_HEALING, "").replace(ASYNCHRONOUS, "").partition("standby_vips")[0]
 # A withdrawal starts dozens of processes before it disarms the watchdog.
 TOPOLOGY = TOPOLOGY.replace("[timing]\n", "[timing]\nwatchdog_s = 60\nstonith_watchdog_timeout_ms = 130000\n")
 STRICT = NODES[0]

@@ -17,6 +17,7 @@ from tests.refusals import raises_code
 from tests.stacks.pacemaker.fake_node import redirect_rejoin_files
 from tests.stacks.pacemaker.test_restore_plan import LOST, NODE
 from tests.stacks.pacemaker.views import changed
+from tests.topologies import spell_out_example
 from tuchanka.base.errors import DeploymentError, NeedsAdministrator, RestoreRefused
 from tuchanka.manage.lint.topology import lint
 from tuchanka.node.common import files
@@ -193,7 +194,7 @@ def test_a_pause_ends_with_the_holder_of_the_lock(actor: Actor):
 
 
 def test_check_warns_about_servers_that_would_wait():
-    text = (ROOT / "examples/servers.toml").read_text()
+    text = spell_out_example("servers")
     for rejoin, warnings in (("automatic", 0), ("manual", 1)):
         findings = lint(parse(text.replace('"automatic"', f'"{rejoin}"'), "servers.toml"))
         assert sum(finding.where == "clusters.prod.rejoin" for finding in findings) == warnings

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+from tests.topologies import add_weak_keys, omit_weak_keys
 from tuchanka.topology.load import load, parse
 from tuchanka.topology.types import Topology
 
@@ -15,12 +16,12 @@ def example() -> Topology:
 
 
 def changed(*changes: tuple[str, str]) -> Topology:
-    """The example with parts of its text replaced."""
-    text = EXAMPLE.read_text(encoding="utf-8")
+    """The example with parts of its text replaced; what the changes don't mention stays as weak as it is there."""
+    text = omit_weak_keys(EXAMPLE.read_text(encoding="utf-8"))
     for old, new in changes:
         assert old in text
         text = text.replace(old, new)
-    return parse(text, "changed.toml")
+    return parse(add_weak_keys(text), "changed.toml")
 
 
 def many(sites: list[int], *, witness: bool) -> Topology:
@@ -34,4 +35,4 @@ def many(sites: list[int], *, witness: bool) -> Topology:
     lines += [f'n{one} = {{ address = "10.0.0.{one + 1}", site = "s{at}" }}' for one, at in enumerate(places)]
     lines += ["[clusters.c.instances.i]", "port = 5432", 'home = "n0"']
     lines += ['primary_vip = { name = "i", address = "10.0.0.200" }']
-    return parse("\n".join(lines), "many.toml")
+    return parse(add_weak_keys("\n".join(lines)), "many.toml")

@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.real.pairs import PATRONI, SYNCHRONOUS
+from tests.real.pairs import PATRONI
+from tests.topologies import ASYNCHRONOUS
 from tuchanka.stacks.patroni.render import patroni_config
 from tuchanka.stacks.patroni.settings import ANY_LAG
 from tuchanka.topology.load import parse
@@ -12,7 +13,7 @@ from tuchanka.topology.load import parse
     ("text", "lag"),
     [
         (PATRONI, ANY_LAG),
-        (PATRONI.replace(SYNCHRONOUS, ""), 1 << 20),
+        (PATRONI + ASYNCHRONOUS, 1 << 20),
         (PATRONI.replace('"tight"', '"tight", maximum_lag_on_failover = 0'), 0),
     ],
     ids=["synchronous", "asynchronous", "the administrator's limit"],

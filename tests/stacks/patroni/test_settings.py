@@ -56,7 +56,7 @@ def said(*changes: tuple[str, str]) -> dict[str, str]:
         (VIP, f"{VIP}\nsynchronous = {{ other_site_first = true }}", "other_site_first"),
         (VIP, f"{VIP}\nsynchronous = {{ count = 2 }}", "count"),
         ('profile = "default"', "loop_wait = 11", "ttl"),
-        ('stack = "patroni"\nwitness = true', 'stack = "patroni"', "witness"),
+        ('stack = "patroni"\nwitness = true', 'stack = "patroni"\nwitness = false', "witness"),
     ],
 )
 def test_what_patroni_can_not_do_is_one_error(old: str, new: str, key: str) -> None:

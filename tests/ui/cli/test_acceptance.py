@@ -12,6 +12,7 @@ import pytest
 
 from tests.conftest import ROOT
 from tests.fake_machines import Answer, FakeProvider, Step
+from tests.topologies import ASYNCHRONOUS, COMMIT_FENCE, HEALING, NO_HEALING, SYNCHRONOUS, spell_out_example
 from tests.ui.cli.conftest import Tuchanka
 from tests.ui.cli.test_watchdog_consent import Terminal
 from tuchanka.api import accepting
@@ -142,14 +143,14 @@ def test_data_that_arrives_during_the_question_is_refused(world: World, monkeypa
 @pytest.mark.parametrize(
     ("old", "new", "hint"),
     [
-        ('rejoin = "automatic"', "", "set rejoin"),
-        ('synchronous = { fallback = true, max_wait = "10m", crash_failover = true }', "", "use synchronous"),
+        (HEALING, NO_HEALING, "set rejoin"),
+        (SYNCHRONOUS, ASYNCHRONOUS, "use synchronous"),
         ("port = 5432", 'port = 5432\nfailback = "automatic"', "remove failback"),
         ("port = 5432", 'port = 5432\ndata_from = "pg1"', "remove data_from"),
     ],
 )
 def test_a_topology_that_cannot_pass_is_refused(world: World, old: str, new: str, hint: str):
-    world.file.write_text(EXAMPLE.read_text().replace("fencing = { commit_fence = true }", "").replace(old, new))
+    world.file.write_text(spell_out_example("servers").replace(COMMIT_FENCE, "").replace(old, new))
     world.run(*YES).refused(2, hint, code="unsupported")
 
 

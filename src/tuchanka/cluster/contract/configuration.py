@@ -36,6 +36,7 @@ class ChangeImpact:
     ``of_voters``: it says who votes, so it changes only while nodes or the witness come or go.
     ``guard`` is shell code that runs before the file is replaced by a newer version's, in the same script; its
     ``$1`` is the node. It keeps the stack from using the file until that script ends.
+    Of a key: ``of_pairs`` says that it needs the files that only the nodes of a synchronous pair have.
     """
 
     consequence: Consequence
@@ -48,6 +49,7 @@ class ChangeImpact:
     fences: bool = False
     of_voters: bool = False
     guard: str = ""
+    of_pairs: bool = False
 
 
 @dataclass(frozen=True, slots=True)

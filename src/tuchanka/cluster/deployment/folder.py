@@ -253,7 +253,14 @@ def with_version(text: str, cluster: str, instance: Instance) -> str:
     """Return the topology's text with the version of the instance in it, and everything else as it was. Pure."""
     from tuchanka.topology.edit import set_key  # noqa: PLC0415 - most commands start sooner without tomlkit
 
-    return set_key(text, ("clusters", cluster, "instances", instance.name, "postgresql"), instance.postgresql)
+    table = ("clusters", cluster, "instances", instance.name)
+    text = set_key(text, (*table, "postgresql"), instance.postgresql)
+    if (
+        parse(text, KEPT, existing=True).cluster(cluster).instance(instance.name).failover_slots
+        > instance.failover_slots
+    ):
+        return set_key(text, (*table, "failover_slots"), value=False)  # the new version's default takes an ``apply``
+    return text
 
 
 def with_vips(text: str, vips: Mapping[IPv4Address, Vip]) -> str:

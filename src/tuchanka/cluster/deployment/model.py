@@ -130,6 +130,7 @@ class Lab(Deployment):
 
 def needed_by(topology: Topology, clusters: Sequence[Cluster]) -> tuple[str, ...]:
     """Return the names of the witness if any of the clusters needs it, the services' machines, and the nodes."""
-    witness = [topology.witness.name] if topology.witness and any(cluster.witness for cluster in clusters) else []
+    is_needed = topology.has_archive_on_witness or any(cluster.witness for cluster in clusters)
+    witness = [topology.witness.name] if topology.witness and is_needed else []
     nodes = (node.name for cluster in clusters for node in cluster.nodes)
     return (*witness, *(machine.name for machine in topology.services), *nodes)

@@ -63,6 +63,8 @@ class Servers(Deployment):
     def machines_of(self, clusters: tuple[Cluster, ...]) -> tuple[Node, ...]:
         """Return the nodes, and the witness unless the cluster is adopted; no cluster waits for a repository host."""
         services = {machine.name for machine in self.topology.services}
+        if self.topology.witness and not any(cluster.witness for cluster in clusters):
+            services.add(self.topology.witness.name)
         names = (name for name in needed_by(self.topology, clusters) if name not in services)
         return tuple(self.machine(name) for name in names if self.topology.is_node(name) or not self.topology.adopted)
 

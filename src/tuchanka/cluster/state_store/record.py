@@ -18,7 +18,7 @@ from tuchanka.base.errors import DeploymentError
 from tuchanka.base.files import find_paths, write_atomically
 
 T = TypeVar("T")
-FORMAT = 3
+FORMAT = 4
 """The format of all records together. A change that earlier versions would misread needs a step in ``migrations``."""
 COPIES = "on.servers"
 """The directory in which an administrator has the local copies of the servers' states."""

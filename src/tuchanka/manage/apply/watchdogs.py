@@ -28,6 +28,7 @@ from tuchanka.manage.apply.planning.systems import add_systems, identify_systems
 from tuchanka.manage.apply.planning.watchdog_rules import NodeWatchdog
 from tuchanka.manage.apply.single_server.inspection import add_takeovers, read_sources
 from tuchanka.manage.operations import watchdog
+from tuchanka.migrations.changed_defaults import list_new_defaults
 from tuchanka.topology.inheritance import locate_own_configs, with_inheritance
 from tuchanka.topology.types import Topology
 
@@ -67,12 +68,13 @@ async def rate_watchdogs(servers: Deployment) -> tuple[NodeWatchdog, ...]:
 async def plan_with_watchdogs(
     deployment: Lab | Servers,
     topology: Topology,
+    text: str = "",
     *,
     postpone: bool = False,
     take_over: bool = False,
     measure: bool = False,
 ) -> Survey:
-    """Make the plan, on servers with the timeouts that their watchdogs need.
+    """Make the plan, on servers with the timeouts that their watchdogs need; ``text`` is the topology's file.
 
     The timeouts stay as they are with ``postpone``, and where changing them would block the rest of the plan.
     ``measure``: new servers are about to be measured, so an earlier failure is no obstacle.
@@ -82,6 +84,8 @@ async def plan_with_watchdogs(
         find_silences(deployment, topology),
     )
     plan = await add_replicas(deployment, survey.topology, survey.plan, silences, take_over=take_over)
+    if text and plan.keys:
+        plan = replace(plan, new_defaults=list_new_defaults(text, deployment.folder.read_topology()))
     return replace(survey, plan=plan)
 
 

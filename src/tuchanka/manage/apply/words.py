@@ -50,6 +50,9 @@ def describe_plan(plan: Plan, topology: Topology) -> Iterator[str]:
     yield from _describe_versions(plan)
     if plan.keys:
         yield from (topology.source, *(f"    {line}" for line in plan.keys), "")
+    for default in plan.new_defaults:
+        yield from (f"{default.key}: a new default", f"  {default.consequence}")
+        yield from (f"  to keep the old behaviour, set {default.old_line} in {'.'.join(default.path[:-1])}", "")
     if plan.bare:
         whose = "of the cluster " if plan.takeovers or plan.former_owners else ""
         yield from (f"{', '.join(plan.bare)}: nothing {whose}is installed", "")

@@ -14,7 +14,7 @@ def witness_stands_apart(topology: Topology) -> Iterator[Problem]:
     if topology.witness is None:
         return
     users = [cluster for cluster in topology.clusters if cluster.witness]
-    if not users:
+    if not (users or topology.has_archive_on_witness):
         yield Problem(
             "witness",
             "no cluster uses the witness",

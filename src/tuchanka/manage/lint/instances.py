@@ -8,12 +8,11 @@ from tuchanka.node.slots.rules import SLOT_PARAMETERS
 from tuchanka.postgres import log_files
 from tuchanka.postgres.effective import GUARDED, boolean, guarded, weaknesses
 from tuchanka.postgres.known import locales, objection, parameters
-from tuchanka.postgres.logical_slots import SYNC_SINCE
 from tuchanka.postgres.tls import offers_tls
 from tuchanka.services import registry
 from tuchanka.topology.explain import shown, suggest_table
 from tuchanka.topology.inheritance import PRELOADED, list_preloaded, split_list
-from tuchanka.topology.instance import Instance
+from tuchanka.topology.instance import SYNC_SINCE, Instance
 from tuchanka.topology.model import TopologyInput
 from tuchanka.topology.remarks import counted, instance_key
 from tuchanka.topology.types import Topology
@@ -218,9 +217,12 @@ def machines_run_something(topology: Topology) -> Iterator[Problem]:
 
 
 def archive_is_of_use(topology: Topology) -> Iterator[Problem]:
-    """Report an archive that is unused, expires its only backup, or could be lost with one place or site."""
+    """Report an archive that is missing or unused, expires its only backup, or could be lost with one place."""
     archive = topology.archive
     if archive is None:
+        if not (topology.environment.is_disposable or topology.adopted):
+            what = "there are no backups, and no standby keeps data that a mistake has deleted"
+            yield Problem("archive", what, "add [archive] (docs/how-to/archive.md)", "warning")
         return
     if not any(instance.archive for cluster in topology.clusters for instance in cluster.instances):
         yield Problem(

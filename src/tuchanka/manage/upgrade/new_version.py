@@ -22,13 +22,13 @@ from tuchanka.node.postgres.replicator import tls_options
 from tuchanka.node.postgres.work_state import ignore_note
 from tuchanka.node.postgres.work_unit import stop_work, wait_for_work
 from tuchanka.node.slots.timeouts import DEFAULT_MS
-from tuchanka.postgres.logical_slots import SYNC_SINCE, WITHOUT_SYNC
+from tuchanka.postgres.logical_slots import WITHOUT_SYNC
 from tuchanka.postgres.readiness import COPY_SLOT
 from tuchanka.services.archive.service import SERVER
 from tuchanka.services.extensions import created
 from tuchanka.services.proxy.service import render_lookup
 from tuchanka.stacks.common.instance import initdb, replicator_sql
-from tuchanka.topology.instance import Instance
+from tuchanka.topology.instance import SYNC_SINCE, Instance
 from tuchanka.topology.types import Cluster, Topology
 
 

@@ -180,6 +180,8 @@ class PacemakerConfiguration:
         match = re.fullmatch(r"resource (\S+)( parameter .*)?", key)
         if match and any(instance.name == match[1] for instance in cluster.instances):
             return ChangeImpact("restart" if match[2] else "maintenance")
+        if any(name_commit_fence(node.name) in key for node in cluster.nodes):
+            return ChangeImpact("nothing", of_pairs=True)
         is_vip = match and match[1].endswith("-vip")
         return ChangeImpact("vip" if is_vip else "nothing", fences=key == "property stonith-watchdog-timeout")
 

@@ -9,7 +9,7 @@ from tuchanka.stacks.pacemaker.timing.predict import predict_lost_standby_s, pre
 from tuchanka.stacks.pacemaker.timing.rules import LEVELS, PAIR_RULES, least_fencing_ms, rules
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.machines import UNMEASURED_FACTOR
-from tuchanka.topology.remarks import counted, describe_fallback, instance_key
+from tuchanka.topology.remarks import advise_synchronous, counted, describe_fallback, instance_key, warn_of_neighbours
 from tuchanka.topology.types import Cluster, Topology
 
 SLOW = frozenset({"stop_timeout_s", "wal_sender_timeout_ms", "wal_retrieve_retry_interval_ms", "dc_deadtime_s"})
@@ -118,15 +118,11 @@ def _replication(clusters: Sequence[Cluster]) -> Iterator[Problem]:
                     f"replication between its {len(instance.nodes)} nodes is asynchronous: commits that the primary "
                     "acknowledged but had not yet streamed at the moment of a fault are lost"
                 )
-                hint = (
-                    "accept that risk, or add [….synchronous] with enough nodes that losing one doesn't block commits"
-                )
-                if len(instance.nodes) == len(cluster.nodes) == 2 and cluster.witness and not cluster.found:
-                    hint = "accept that risk, or set synchronous = { fallback = true }"
+                hint = f"accept that risk, or {advise_synchronous(instance)}"
                 if instance.max_lag_bytes is None:
                     what += ", without a limit"
                     hint = f'set max_lag = "16MiB" to limit the loss; {hint}'
-                yield Problem(key, what, hint.replace("…", key), "warning")
+                yield Problem(key, what, hint, "warning")
             elif not instance.is_pair:
                 yield from _synchronous(cluster, instance)
 
@@ -159,18 +155,11 @@ def _pairs(topology: Topology, cluster: Cluster) -> Iterator[Problem]:
             timing = timing_of(topology, cluster)
             lost_s, failover_s = predict_lost_standby_s(timing), predict_power_off(timing).seconds
             yield describe_fallback(key, "Pacemaker", standby_s=lost_s, primary_s=failover_s)
-            if instance.synchronous and not instance.synchronous.max_wait_s:
-                what = (
-                    f"a batch job that puts the standby {timing.standby_patience_s:g} s behind makes the primary run "
-                    "alone, so that no failover is possible until the standby has caught up"
-                )
-                hint = 'set max_wait = "10m" to let commits wait for a busy standby, or "1s" to keep them fast'
-                yield Problem(f"{instance_key(cluster, instance)}.synchronous.max_wait", what, hint, "warning")
     key = f"clusters.{cluster.name}.fencing.commit_fence"
     if cluster.fencing.commit_fence:
         if others := ", ".join(instance.name for instance in cluster.instances if not instance.is_pair):
             what = f"requires every instance to be a synchronous pair, but {others} could have two primaries"
-            yield Problem(key, what, "set synchronous = { fallback = true } there, or remove commit_fence")
+            yield Problem(key, what, "remove commit_fence, or make every instance a pair")
         if not cluster.fencing.watchdog:
             yield Problem(key, "requires a watchdog that resets the old primary", 'add "watchdog" to levels')
 
@@ -223,6 +212,8 @@ def _synchronous(cluster: Cluster, instance: Instance) -> Iterator[Problem]:
             )
             hint = "lower the count, or add a node" if sync.count > 1 else "add a node in another site"
             yield Problem(f"{key}.count", what, hint, "warning")
+    if not (sync.other_site_first and sync.method == "FIRST"):
+        yield from warn_of_neighbours(cluster, instance, 'use method = "FIRST" with other_site_first = true')
     if sync.other_site_first and len(set(sites.values())) < 2:
         what = "all nodes of the instance are in one site"
         yield Problem(f"{key}.other_site_first", what, "set it to false, or add a node in another site", "warning")
@@ -234,7 +225,7 @@ def _synchronous(cluster: Cluster, instance: Instance) -> Iterator[Problem]:
 def _fewer(most: int) -> str:
     """Return the hint for too many required synchronous standbys; ``most`` is the highest safe count."""
     if most < 1:
-        return "set fallback = true, add a node, or remove the table (asynchronous replication)"
+        return "use a pair (two nodes, a witness and the helpers), add a node, or set synchronous = false"
     return f"set at most {most}, or add a node"
 
 

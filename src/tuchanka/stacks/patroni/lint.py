@@ -8,7 +8,7 @@ from tuchanka.stacks.patroni.names import instances_on, members
 from tuchanka.stacks.patroni.settings import LEAST, Settings, predict, predict_lost_standby_s, rules, settings_of
 from tuchanka.topology.failover import Synchronous
 from tuchanka.topology.instance import Instance
-from tuchanka.topology.remarks import counted, describe_fallback, instance_key
+from tuchanka.topology.remarks import advise_synchronous, counted, describe_fallback, instance_key, warn_of_neighbours
 from tuchanka.topology.types import Cluster, Topology
 
 LEAST_MEMBERS = 3
@@ -110,8 +110,9 @@ def _instance(cluster: Cluster, instance: Instance) -> Iterator[Problem]:
             f"{instance.max_lag_bytes or settings.maximum_lag_on_failover} bytes of acknowledged commits, "
             "and those of the last loop_wait"
         )
-        yield Problem(key, what, f"accept that, or add [{key}.synchronous]", "warning")
+        yield Problem(key, what, f"accept that, or {advise_synchronous(instance)}", "warning")
         return
+    yield from warn_of_neighbours(cluster, instance, "raise count to the number of copies in that site")
     yield from _synchronous(key, instance, instance.synchronous, settings)
 
 

@@ -218,7 +218,8 @@ def _instance(topology: Topology, cluster: Cluster, instance: Instance, here: No
     }
     if cluster.patroni.plain_api:
         addresses = ",".join(map(str, list_addresses(here)))
-        files[names.http_config] = File(f"ADDRESS={addresses}\nPORT={names.api_port}\n")
+        methods = "METHODS=GET HEAD OPTIONS\n" if cluster.patroni.plain_api == "read" else ""
+        files[names.http_config] = File(f"ADDRESS={addresses}\nPORT={names.api_port}\n{methods}")
     if settings_of(cluster).watchdog != "required":
         files |= {
             **render_program("vip-check", VIP_CHECK),

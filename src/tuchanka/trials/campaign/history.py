@@ -9,7 +9,7 @@ from tuchanka.base.errors import InputError, TopologyError
 from tuchanka.measure.events.history import from_json, stream, to_json
 from tuchanka.measure.events.kinds import Event
 from tuchanka.migrations.history import upgrade_event
-lazy from tuchanka.migrations.topology import upgrade_topology
+lazy from tuchanka.migrations.topology import stamp_topology, upgrade_recorded_topology
 lazy from tuchanka.topology.load import parse, read
 lazy from tuchanka.topology.types import Topology
 
@@ -29,10 +29,15 @@ def load_history(path: Path) -> list[Event]:
     return list(stream_history(path))
 
 
+def record_topology(file: Path, text: str) -> None:
+    """Write the applied topology beside a history."""
+    file.write_text(stamp_topology(text), encoding="utf-8")
+
+
 def load_recorded_topology(file: Path) -> Topology | None:
     """Return the topology beside a history; ``None`` if there is none, or if it is invalid."""
     try:
-        return parse(upgrade_topology(read(file)), str(file), existing=True) if file.exists() else None
+        return parse(upgrade_recorded_topology(read(file)), str(file), existing=True) if file.exists() else None
     except TopologyError:
         return None
 

@@ -36,7 +36,7 @@ from tuchanka.measure.load.config import Load
 from tuchanka.measure.transactions.work import wanted_by
 from tuchanka.topology.remarks import counted
 from tuchanka.topology.types import Cluster, Topology
-from tuchanka.trials.campaign.history import History, load_history
+from tuchanka.trials.campaign.history import History, load_history, record_topology
 from tuchanka.trials.campaign.patience import interrupt_all, kept
 from tuchanka.trials.campaign.plan import (
     CampaignOptions,
@@ -134,10 +134,7 @@ GO_ON = {
 def demo(context: typer.Context, out: Out = None) -> None:
     """Build a lab, cut its primary's power, measure the failover, repair the node, and report.
 
-    The built-in cluster is asynchronous. For the recommended pair, run:
-
-    tuchanka topology --example pair > pair.toml
-    tuchanka --topology pair.toml demo
+    Unless you name another lab or topology, the lab is the recommended pair.
     """
     folder = new_folder(out, "demo")
     topology, _ = load_topology(call_of(context))
@@ -344,7 +341,7 @@ def _carry_out(context: typer.Context, todo: Todo, folder: Path, *, plan: bool =
         time_left = todo.options.duration_s and todo.options.duration_s - todo.used_s
         with History(folder / FILE) as history, on_the_page(context, folder, duration_s=time_left):
             # The report draws the clusters, and it is needed to repeat the run.
-            (folder / TOPOLOGY).write_text(deployment.folder.read_topology(), encoding="utf-8")
+            record_topology(folder / TOPOLOGY, deployment.folder.read_topology())
             is_resumed = bool(history.events)
             try:
                 if todo.trials:

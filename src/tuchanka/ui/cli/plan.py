@@ -64,6 +64,10 @@ def plan_data(proposal: Proposal) -> dict[str, Any]:
     plan, steps, topology = proposal.plan, proposal.steps, proposal.topology
     return {
         "topology": plan.keys,
+        "new_defaults": [
+            {"key": default.key, "old": default.old, "consequence": default.consequence}
+            for default in plan.new_defaults
+        ],
         "differences": differences_data(plan.differences),
         "bare": plan.bare,
         "obstacles": [asdict(obstacle) for obstacle in plan.obstacles],

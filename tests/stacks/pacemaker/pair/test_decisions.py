@@ -10,6 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.refusals import raises_code
+from tests.topologies import ASYNCHRONOUS, spell_out_example
 from tuchanka.api.checking import check_topology
 from tuchanka.base.errors import RestoreRefused
 from tuchanka.cluster.health import describe_pairs
@@ -27,7 +28,7 @@ from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.predict import fenced_when_paused_s, predict_lost_standby_s, predict_power_off
 from tuchanka.topology.load import parse
 
-TEXT = (Path(__file__).parents[4] / "examples/pair.toml").read_text()
+TEXT = spell_out_example("pair")
 FALLBACK, FENCE = (
     'synchronous = { fallback = true, max_wait = "10m", crash_failover = true }',
     "fencing = { commit_fence = true }",
@@ -152,8 +153,8 @@ def test_a_cold_start_that_may_lose_commits_is_refused_and_names_them(a: Found):
 @pytest.mark.parametrize(
     ("old", "new", "words"),
     [
-        (FALLBACK, "", "requires every instance to be a synchronous pair"),
-        ("witness = true", "", "two nodes with a witness"),
+        (FALLBACK, ASYNCHRONOUS, "requires every instance to be a synchronous pair"),
+        ("witness = true", "witness = false", "two nodes with a witness"),
         ("fallback = true", "fallback = true, count = 2", "a pair has one standby"),
         ("[network]", "[helpers]\nstock = true\n[network]", "with first aid"),
         ("witness = true", 'witness = true\nstack = "patroni"', "Patroni always waits"),
@@ -175,7 +176,7 @@ def test_steady_is_short_for_a_pair_and_keeps_the_tolerated_pause_for_every_clus
     assert predict_power_off(pair).seconds < 7
     assert predict_lost_standby_s(pair) < 6
     assert pair.qdevice_sync_timeout_ms >= pair.consensus_ms + 500  # the nodes may report so far apart
-    other = parse(TEXT.replace(FALLBACK, "").replace(FENCE, ""), "pair.toml")
+    other = parse(TEXT.replace(FALLBACK, ASYNCHRONOUS).replace(FENCE, ""), "pair.toml")
     asynchronous = timing_of(other, other.clusters[0])
     assert fenced_when_paused_s(pair) == fenced_when_paused_s(asynchronous) == 4
     assert qdevice.tolerated_pause_ms(asynchronous) == 4000
@@ -184,9 +185,3 @@ def test_steady_is_short_for_a_pair_and_keeps_the_tolerated_pause_for_every_clus
 def test_a_deployment_keeps_the_timeouts_that_it_was_made_with():
     made = {"token_ms": 3000, "consensus_ms": 3600, "qdevice_sync_timeout_ms": 4000}
     assert timing_of(replace(TOPOLOGY, profile_was=made), CLUSTER).token_ms == 3000
-
-
-@pytest.mark.parametrize(("key", "warnings"), [("", 1), (', max_wait = "1s"', 0)])
-def test_check_explains_the_choice_for_batch_jobs_until_it_is_made(key: str, warnings: int):
-    findings = check_topology(parse(TEXT.replace(', max_wait = "10m"', key), "pair.toml"))
-    assert sum(finding.where.endswith(".max_wait") for finding in findings) == warnings

@@ -58,7 +58,12 @@ def plan_existing_clusters(change: TopologyChange, files: Files) -> Iterator[Ste
             "shared": [] if _needs_longer_lease(change, cluster) else [*_plan_stack_keys(change, cluster)],
         }
         if cluster in change.running_clusters and (reshape := find_member_changes(cluster, change.earlier)):
+            # A pair's keys leave the CIB before the nodes lose the pair's files, and return after these files.
+            of_pairs = [*_plan_stack_keys(change, cluster, of_pairs=True)]
+            parts["shared"] = [*_plan_stack_keys(change, cluster, of_pairs=False)] if of_pairs else parts["shared"]
+            yield from () if cluster.fencing.commit_fence else of_pairs
             yield from _order_member_changes(cluster, reshape, parts)
+            yield from of_pairs if cluster.fencing.commit_fence else ()
         else:
             for part in order_parts(change, cluster):
                 yield from parts[part]
@@ -183,9 +188,16 @@ def _plan_stack_reload(cluster: Cluster, files: Files) -> Iterator[Step]:
         yield ReloadStack(cluster.name, distinct_paths)
 
 
-def _plan_stack_keys(change: TopologyChange, cluster: Cluster) -> Iterator[Step]:
-    """Yield the step for those keys of the CIB or DCS that are no settings of an instance."""
-    return _plan_shared_keys(cluster, (difference for difference in change.taken if not difference.instance))
+def _plan_stack_keys(change: TopologyChange, cluster: Cluster, *, of_pairs: bool | None = None) -> Iterator[Step]:
+    """Yield the step for those keys of the CIB or DCS that are no settings of an instance.
+
+    Unless ``of_pairs`` is ``None``, the step has only the keys that need a pair's files, or only the others.
+    """
+    find_impact = configuration_of(cluster).find_key_impact
+    keys = (difference for difference in change.taken if not difference.instance)
+    return _plan_shared_keys(
+        cluster, (key for key in keys if of_pairs in {None, find_impact(cluster, key.subject).of_pairs})
+    )
 
 
 def _plan_shared_keys(cluster: Cluster, differences: Iterable[Difference]) -> Iterator[Step]:

@@ -158,6 +158,12 @@ def _list_refusals(
         if max((mode.count for mode in modes if mode), default=0) >= len(instance.nodes):
             what = f"commits of {instance.name} would wait for a standby that is being added or removed"
             yield what, "change 'synchronous' with a separate apply"
+        becomes_pair = cluster.instance(instance.name).is_pair and not before[0].instance(instance.name).is_pair
+        if becomes_pair and reshape.regroups and cluster.traits.fences:
+            yield (
+                f"{instance.name} would become a synchronous pair while the cluster's voters change",
+                "change the voters with synchronous = false, then remove that key with a second apply",
+            )
     gone = [*reshape.going, *(instance.name for instance in reshape.old_instances)]
     gone = gone or [f"{instance.name} on {node}" for instance, node in reshape.old_copies]
     if gone and not prune:

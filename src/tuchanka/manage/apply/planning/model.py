@@ -7,6 +7,7 @@ from typing import Literal, get_args
 from tuchanka.base.errors import Problem
 from tuchanka.cluster.contract.configuration import Consequence
 from tuchanka.cluster.deployment.revision import Stamp
+from tuchanka.migrations.changed_defaults import NewDefault
 from tuchanka.migrations.servers.migration import Migration
 from tuchanka.postgres.sizing import Sizing
 from tuchanka.topology.single_server import Inheritance
@@ -109,6 +110,7 @@ class Plan:
     In the clusters that are ``alone``, a synchronous pair is running alone. ``replicas`` maps each replica that
     answers to the work that it needs, if any; the ``edited_replicas`` have manual changes, and are left alone. The
     ``silent_replicas`` are left alone, too. The bare machines with ``former_owners`` are taken over.
+    ``new_defaults`` are the changed keys that the topology's file omits.
     """
 
     keys: tuple[str, ...] = ()
@@ -133,6 +135,7 @@ class Plan:
     edited_replicas: tuple[str, ...] = ()
     silent_replicas: Mapping[str, str] = field(default_factory=dict)
     former_owners: tuple[FormerOwner, ...] = ()
+    new_defaults: tuple[NewDefault, ...] = ()
 
     @property
     def empty(self) -> bool:

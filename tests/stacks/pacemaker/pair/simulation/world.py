@@ -15,6 +15,7 @@ from tests.stacks.pacemaker.pair.simulation.judge import Judge, Violation
 from tests.stacks.pacemaker.pair.simulation.links import CUTS, Links
 from tests.stacks.pacemaker.pair.simulation.node import Node
 from tests.stacks.pacemaker.pair.simulation.witness import Qnetd
+from tests.topologies import add_keys
 from tuchanka.node.links.settings import NETWORKS
 from tuchanka.node.pair.firewall import COROSYNC_PORT
 from tuchanka.node.pair.settings import find_settings_file, read_settings
@@ -32,7 +33,7 @@ class Setup:
 
     def __init__(self, profile: str, *, commit_fence: bool) -> None:
         text = EXAMPLE.read_text().replace('"steady"', f'"{profile}"')
-        topology = parse(text if commit_fence else text.replace("fence = true", "fence = false"), "pair.toml")
+        topology = parse(add_keys(text, cluster=f"fencing.commit_fence = {str(commit_fence).lower()}\n"), "pair.toml")
         (self.cluster,) = topology.clusters
         (self.instance,) = self.cluster.instances
         timing = self.timing = timing_of(topology, self.cluster)
