@@ -12,6 +12,7 @@ from tests.real.bed.driver import BED, Bed
 from tests.real.lab import PROGRAM
 from tests.real.test_deploy_pair import new_pair_bed
 from tests.refusals import check_json_error
+from tuchanka.topology.load import load
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -49,13 +50,14 @@ def check_plan(bed: Bed) -> None:
 def test_init_asks_at_a_terminal_and_changes_no_server(bed: Bed):
     before = [bed.on(host, LIST_FILES) for host in HOSTS]
     with bed.open_terminal(PROGRAM, "init", *HOSTS, "--ssh-config", bed.config) as terminal:
-        for question, answer in (("cloud.: ", "10.77.0.12"), ("of pg2.*cloud.: ", VIP[1]), ("dc3]: ", "A, b c")):
+        answers = (("cloud.: ", "10.77.0.12"), ("of pg2.*cloud.: ", VIP[1]), ("dc3]: ", "A, b c"))
+        for question, answer in (*answers, ("webhook.*none]: ", ""), ("Second repository.*none]: ", "")):
             terminal.expect(question)
             terminal.sendline(answer)
         shown = terminal.read()
         assert terminal.wait() == 0, shown
     assert [bed.on(host, LIST_FILES) for host in HOSTS] == before
-    assert list(tomllib.loads(bed.file.read_text())["sites"]) == ["a", "b", "c"]
+    assert [site.name for site in load(bed.file).sites] == ["a", "b", "c"]
     check_plan(bed)
     check_json_error(init(bed, *HOSTS, *VIP).stderr, "file-exists")
 

@@ -49,8 +49,35 @@ def test_the_draft_is_the_recommended_example_with_an_archive():
     example = tomllib.loads(locate_example("servers").read_text())
     del example["clusters"]["prod"]["instances"]["shop"]["standby_vips"]
     archive = {"host": "qw", "passphrase_file": "my.passphrase"}
-    archive |= {"full": "7d", "differential": "1d", "block_incremental": True}
     assert tomllib.loads(draft(make_servers(FLAT)).text) == example | {"archive": archive, "postgresql": 17}
+
+
+@pytest.mark.parametrize(
+    ("place", "keys"),
+    [
+        (
+            "https://s3.example.com:9000/wal",
+            {"endpoint": "s3.example.com:9000", "bucket": "wal", "key_file": "s3.key"},
+        ),
+        ("/mnt/backups", {"directory": "/mnt/backups"}),
+    ],
+)
+def test_a_draft_with_a_receiver_and_a_second_repository_has_at_most_20_lines(place: str, keys: dict[str, str]):
+    made = draft(make_servers(FLAT), url_file="secrets/hook", second_repository=place, ssh_config="/etc/my_ssh")
+    assert sum(line[:1] not in {"", "#"} for line in made.text.splitlines()) <= 20
+    assert tomllib.loads(made.text)["archive"]["second"] == keys
+    assert {problem.where for problem in lint(parse(made.text, "my.toml"))}.isdisjoint({"archive", "notify"})
+    assert made.secret_files == ("my.passphrase", "secrets/hook", "s3.key")
+
+
+def test_check_names_the_receiver_and_the_repository_that_a_draft_lacks():
+    assert {"archive", "notify"} <= {problem.where for problem in lint(parse(draft(make_servers(FLAT)).text, "my"))}
+
+
+@pytest.mark.parametrize("answer", [{"url_file": "https://chat.example.com/hook"}, {"second_repository": "backups"}])
+def test_a_wrong_receiver_or_repository_is_refused(answer: dict[str, str]):
+    with raises_code(InputError, "invalid-answer"):
+        draft(make_servers(FLAT), **answer)
 
 
 @pytest.mark.parametrize(

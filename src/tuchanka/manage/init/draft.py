@@ -18,6 +18,8 @@ from tuchanka.stacks.common.survey import plain_name
 from tuchanka.topology.types import OWN_VERSION
 
 USUAL_PORT = 5432
+S3_KEY_FILE, URL_FILE = "s3.key", "chat.url"
+"""The files that a draft suggests for the key of an S3 service, and for a webhook's URL."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,6 +35,8 @@ class Choices:
     addresses: Mapping[str, str] = field(default_factory=dict)
     ssh_config: str | None = None
     client_subnet: str | None = None
+    url_file: str | None = None
+    second_repository: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,11 +51,12 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class Draft:
-    """A topology's text, and its two nodes and witness."""
+    """A topology's text, its two nodes and witness, and the files with secrets that it names or suggests."""
 
     text: str
     members: tuple[Member, ...]
     warnings: tuple[str, ...]
+    secret_files: tuple[str, ...]
 
 
 def draft_topology(servers: Sequence[ServerFacts], choices: Choices, ask: Ask) -> Draft:
@@ -69,6 +74,8 @@ def draft_topology(servers: Sequence[ServerFacts], choices: Choices, ask: Ask) -
     is_routed = attachments[0].subnet != attachments[1].subnet
     sites = _choose_sites(names, choices, ask, is_routed=is_routed)
     members = tuple(map(Member, names, servers, attachments, sites, strict=True))
+    url_file = _choose_url_file(choices.url_file, ask)
+    second_repository = _choose_second_repository(names[2], choices.second_repository, ask)
     release = nodes[0].release
     text = fill(
         "tuchanka.manage.init",
@@ -78,11 +85,17 @@ def draft_topology(servers: Sequence[ServerFacts], choices: Choices, ask: Ask) -
         version=SYSTEMS[release.family or "debian"].own_postgresql.get(release.name, OWN_VERSION),
         is_routed=is_routed,
         port=port,
+        usual_port=USUAL_PORT,
+        url_file=url_file,
+        second_repository=second_repository,
         vip=vip,
         vip_name=plain_name(choices.instance, names),
         quote=partial(json.dumps, ensure_ascii=False),
     )
-    return Draft(text, members, tuple(_list_warnings(members)))
+    warnings = [*_list_warnings(members)]
+    if "key_file" in second_repository:
+        warnings.append(f"put the S3 access key and the secret key into {S3_KEY_FILE}, a line each")
+    return Draft(text, members, tuple(warnings), (choices.passphrase_file, url_file or URL_FILE, S3_KEY_FILE))
 
 
 def name_machines(servers: Sequence[ServerFacts], cluster: str) -> list[str]:
@@ -169,6 +182,44 @@ def _parse_sites(taken: Collection[str], text: str, *, is_routed: bool) -> list[
     if is_routed and sites[0] == sites[1]:
         raise ValueError("puts nodes of different subnets in one site, but a site has one subnet")
     return sites
+
+
+def _choose_url_file(option: str | None, ask: Ask) -> str | None:
+    """Return the file that has the URL of the webhook for notifications; ``None`` if the user wants none."""
+
+    def parse(text: str) -> str | None:
+        if not text or "://" in text:
+            raise ValueError("is not a file name; a webhook's URL is a secret, so put it into a file")
+        return None if text.lower() == "none" else text
+
+    return Question(
+        "without a receiver, no one learns of a failover, or that the primary is running alone",
+        "File for the URL of a Slack or Mattermost webhook (or none)",
+        "--webhook-file FILE, or --webhook-file none",
+        parse,
+        "none",
+    ).resolve(option, ask)
+
+
+def _choose_second_repository(witness: str, option: str | None, ask: Ask) -> dict[str, str]:
+    """Return the keys of ``[archive.second]``; none if the user wants no second repository."""
+
+    def parse(text: str) -> dict[str, str]:
+        if text.lower() == "none":
+            return {}
+        if text.startswith("/"):
+            return {"directory": text}
+        if place := re.fullmatch(r"(?:https://)?([a-z0-9][a-z0-9.:-]*)/([a-z0-9][a-z0-9.-]+[a-z0-9])/?", text):
+            return {"endpoint": place[1], "bucket": place[2], "key_file": S3_KEY_FILE}
+        raise ValueError("is neither an absolute path nor ENDPOINT/BUCKET")
+
+    return Question(
+        f"the backups are on {witness}, and would be lost with it unless S3 or a shared directory has them, too",
+        "Second repository (ENDPOINT/BUCKET, /DIRECTORY or none)",
+        "--second-repository ENDPOINT/BUCKET, /DIRECTORY or none",
+        parse,
+        "none",
+    ).resolve(option, ask)
 
 
 def _list_warnings(members: Sequence[Member]) -> Iterator[str]:

@@ -59,6 +59,18 @@ def init(
     port: Annotated[
         str | None, typer.Option(metavar="NUMBER", help="PostgreSQL's port.", show_default="5432; ask if it is taken")
     ] = None,
+    webhook_file: Annotated[
+        str | None,
+        typer.Option(metavar="FILE", help="A file with the URL for notifications, or none.", show_default="ask"),
+    ] = None,
+    second_repository: Annotated[
+        str | None,
+        typer.Option(
+            metavar="PLACE",
+            help="A second place for backups: ENDPOINT/BUCKET of S3, a shared directory, or none.",
+            show_default="ask",
+        ),
+    ] = None,
     name: Annotated[str, typer.Option(help="The name of the cluster.")] = "prod",
     instance: Annotated[str, typer.Option(help="The name of the PostgreSQL instance.")] = "db",
     ssh_config: SshConfig = None,
@@ -68,7 +80,8 @@ def init(
 
     The servers are only read, by SSH. No file is overwritten.
 
-    The topology goes to my.toml or the file of --topology, and the archive's passphrase to a file beside it.
+    The topology goes to my.toml or the file of --topology, and the archive's passphrase to a file beside it,
+    which is added to .gitignore.
 
     The exit status is 1 if a server has to be prepared before [bold]apply[/].
 
@@ -86,6 +99,8 @@ def init(
         sites=sites,
         port=port,
         client_subnet=client_subnet,
+        url_file=webhook_file,
+        second_repository=second_repository,
         addresses=_parse_addresses(address or (), hosts),
         ssh_config=str(ssh_config.absolute()) if ssh_config else None,
     )
@@ -98,7 +113,7 @@ def init(
     warnings = [worded(call, warning) for warning in (*draft.warnings, *_check_draft(topology))]
     with TerminalProgress().console.status(f"checking {', '.join(hosts)}"):
         obstacles = run(find_obstacles(topology, {member.name: member.facts.release for member in draft.members}))
-    created = [] if dry_run else create_files(file, draft.text)
+    created = [] if dry_run else create_files(file, draft.text, draft.secret_files)
     if call.json:
         files = {"file": file, "passphrase_file": locate_passphrase(file), "created": created}
         show_json({"topology": draft.text, **files, "warnings": warnings, "obstacles": [*map(asdict, obstacles)]})
