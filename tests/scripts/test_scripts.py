@@ -132,13 +132,13 @@ def test_the_demo_builds_the_image_while_the_rest_is_installed(tmp_path: Path):
     assert {"image", "rest", "demo"} <= {one.name for one in tmp_path.iterdir()}
 
 
-def test_the_demo_of_the_pair_passes_its_topology_and_keeps_other_options(tmp_path: Path):
+def test_the_demo_accepts_the_option_for_its_default_and_keeps_other_options(tmp_path: Path):
     (tmp_path / "scripts/lib").mkdir(parents=True)
     shutil.copy(ROOT / "scripts/demo", tmp_path / "scripts")
     (tmp_path / "scripts/lib/host.sh").write_text("prepare_host() { : >rest; }")
     (tmp_path / "scripts/lib/venv.sh").write_text(STUBS["venv.sh"].replace(': >"$1"', 'printf "%s\\n" "$@"'))
     done = run("sh", str(tmp_path / "scripts/demo"), "--pair", "--out", "a b")
-    assert done.stdout.splitlines() == ["demo", "--topology", f"{tmp_path}/examples/pair.toml", "--out", "a b"]
+    assert done.stdout.splitlines() == ["demo", "--out", "a b"]
 
 
 @pytest.fixture

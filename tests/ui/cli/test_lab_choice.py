@@ -8,6 +8,7 @@ import pytest
 from tests.ui.cli.conftest import Outcome, Tuchanka, entry
 from tuchanka.cluster.deployment import folder
 from tuchanka.topology.edit import set_key
+from tuchanka.topology.examples import locate_example
 from tuchanka.topology.load import default_text, load
 from tuchanka.ui.cli import lab_choice
 
@@ -55,9 +56,9 @@ def test_two_labs_are_listed_and_none_is_chosen(plain: Tuchanka, tmp_path: Path)
     assert f"--lab {labs[0]} or --lab {labs[1]}" in outcome.err
 
 
-def test_topology_prints_the_built_in_topology_beside_another_lab(plain: Tuchanka, tmp_path: Path):
-    make_lab(tmp_path / "pair")
-    assert plain("topology").out == default_text()
+def test_topology_prints_the_pair_beside_another_lab(plain: Tuchanka, tmp_path: Path):
+    make_lab(tmp_path / "other")
+    assert plain("topology").out == locate_example("pair").read_text()
 
 
 @pytest.mark.parametrize(

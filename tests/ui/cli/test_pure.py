@@ -38,12 +38,12 @@ def measured(tmp_path: Path) -> Path:
 
 
 def test_topology_prints_what_it_would_read(tuchanka: Tuchanka, tmp_path: Path, lab: Path):
-    outcome = tuchanka("topology")
+    outcome = tuchanka("topology", "--example", "built-in")
     assert (outcome.status, outcome.out, outcome.err) == (0, default_text(), "")
     file = tmp_path / "again.toml"
     file.write_text(outcome.out)
     assert tuchanka("topology", "--topology", file).out == default_text()
-    assert json.loads(tuchanka("topology", "--json").out)["name"] == "tuchanka"
+    assert json.loads(tuchanka("topology", "--json").out)["name"] == "pair"
     assert not lab.exists()
 
 

@@ -9,10 +9,11 @@ from pathlib import Path
 from tuchanka.api.call import Call
 from tuchanka.api.opening import is_named_after_topology
 from tuchanka.cluster.deployment.folder import DEFAULT_ROOT, USERS_ROOT, StateFolder
+from tuchanka.topology.examples import locate_example
 
-BUILT_IN_LAB = "tuchanka"
+BUILT_IN_LAB, PAIR_LAB = "tuchanka", "pair"
 OF_BUILT_IN = frozenset(
-    {"demo", "up", "image", "create", "install", "setup", "test", "patience"}
+    {"up", "image", "create", "install", "setup", "test", "patience"}
     | {"topology", "check", "timing", "render", "diagram", "doctor"}
 )
 """The commands that need no lab, because they build or describe the built-in topology."""
@@ -32,8 +33,19 @@ def can_use_only_lab(command: str, options: Mapping[str, object], *, has_termina
     return command not in OF_BUILT_IN or bool(options.get("live") or options.get("diff"))
 
 
+def _starts_from_pair(call: Call, options: Mapping[str, object]) -> bool:
+    """Return whether the command is ``demo`` or ``topology``, and has neither a topology file nor an existing lab."""
+    if call.topology or call.command not in {"demo", "topology"} or options.get("diff") or options.get("host"):
+        return False
+    return not StateFolder(call.lab or DEFAULT_ROOT / (PAIR_LAB if call.command == "demo" else BUILT_IN_LAB)).exists
+
+
 def choose_lab(call: Call, options: Mapping[str, object]) -> None:
     """If no lab is named and the built-in lab is absent, set ``call.lab`` to the only lab, or list the choices."""
+    if _starts_from_pair(call, options):
+        call.topology = locate_example(PAIR_LAB)
+    elif call.command == "demo" and not (call.lab or call.topology):
+        call.lab = DEFAULT_ROOT / PAIR_LAB
     if call.lab or call.topology or os.path.lexists(DEFAULT_ROOT / BUILT_IN_LAB):
         return
     labs = list_labs()
