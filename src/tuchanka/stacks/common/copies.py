@@ -107,11 +107,19 @@ def sections(cluster: Cluster, node: str) -> dict[str, str]:
             )
             probes[f"sql {instance.name}"] = limited(3, asked)
             probes[f"other {instance.name}"] = other_server_command(instance.paths, instance.port)
-            socket = f"{instance.paths.sockets}/.s.PGSQL.{instance.port}"
-            probes[f"socket {instance.name}"] = (
-                f"[ -e {socket} ] || [ -e {socket}.sealed ] || {{ {runs(instance.paths.data)} && echo {socket}; }}"
-            )
+            probes[f"socket {instance.name}"] = _render_socket_probe(instance)
     return probes
+
+
+def _render_socket_probe(instance: Instance) -> str:
+    """Return the shell command that prints the path of a server's socket if that socket was removed.
+
+    A server has no socket while it starts, ends, or recovers for pg_rewind, and sealing renames the socket.
+    """
+    data, socket = instance.paths.data, f"{instance.paths.sockets}/.s.PGSQL.{instance.port}"
+    is_missing = f"[ ! -e {socket} ] && [ ! -e {socket}.sealed ]"
+    is_open = f"grep -qE '^(ready|standby) *$' {data}/postmaster.pid && {runs(data)}"
+    return f"{is_missing} && {is_open} && {is_missing} && echo {socket}"
 
 
 def read_answers(shown: Mapping[str, str]) -> dict[str, Answer]:

@@ -109,6 +109,8 @@ def sections(instance: Instance, stack_ports: Iterable[int] = ()) -> dict[str, s
     psql = shlex.join(command(instance.port, programs=instance.paths.programs, sockets=instance.paths.sockets))
     # The server logs the whole query three times if an included file is missing, as in a synchronous pair.
     quiet = "" if instance.found else "\nset log_min_messages = fatal;"
+    # Every test of a file that has just vanished is false, so "! -user" would print that file.
+    has_other_owner = rf"\( -uid -$(id -u {instance.paths.user}) -o -uid +$(id -u {instance.paths.user}) \)"
     return {
         f"facts {instance.name}": limited(
             3, f"{as_owner(instance.paths)} {psql} <<'END'{quiet}{FACTS};{FILES}END\n{MARK_TIMEOUT}"
@@ -129,7 +131,7 @@ def sections(instance: Instance, stack_ports: Iterable[int] = ()) -> dict[str, s
         )
         + " | tail -n +2",
         f"foreign {instance.name}": limited(
-            2, f"find {data} -maxdepth 2 ! -type l ! -user {instance.paths.user} ! -name 'pgsql_tmp*' -print -quit"
+            2, f"find {data} -maxdepth 2 ! -type l {has_other_owner} ! -name 'pgsql_tmp*' -print -quit"
         ),
         f"open {instance.name}": limited(2, f"find {data} -maxdepth 0 -perm /{OTHERS} -printf %m"),
         # Of a server that is stopped, or a standby that streams nothing; without what clients were told meanwhile.
@@ -371,13 +373,13 @@ def check_machine(inspection: Inspected, node: str) -> Iterator[Finding]:
     yield from _check_slot_space(inspection)
     yield from inspection.hazards.reasons
     if inspection.no_files:
-        hint = "find and delete the many small files ('df --inodes' shows the free inodes)"
+        hint = "find the many small files with 'du --inodes', and delete them unless they are PostgreSQL's"
         yield Finding("room", f"is running out of inodes on {inspection.no_files}", hint)
     if inspection.foreign:
         yield Finding(
             "file",
             f"can't be copied: {inspection.foreign} belongs to another user",
-            "remove the file, or make postgres its owner",
+            "make postgres its owner with 'chown'",
         )
     if inspection.certificate:
         yield Finding("certificate", f"has a certificate that expires on {inspection.certificate}", "renew it")

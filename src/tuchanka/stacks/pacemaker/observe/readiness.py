@@ -97,7 +97,7 @@ def sections(cluster: Cluster, node: str) -> dict[str, str]:
     commands = {
         # Pacemaker writes every change there; to ask it takes ten times as long.
         "constraints": f"sed -n '/<constraints>/,/<.constraints>/p' {CIB}",
-        "corosync": f"stat --format=%Y {COROSYNC}; cat {COROSYNC}",
+        "corosync": f"stat --format=%Y {COROSYNC} && cat {COROSYNC}",
         "places": f"{places(WRITTEN, FILLED)}; [ ! -e {FULL} ] || echo 0 /dev/shm",
         "removes": f"[ $(id -u postgres) -le {LAST_SYSTEM_USER} ] || {limited(2, f'busctl get-property {LOGIND}')}",
     }
