@@ -225,7 +225,7 @@ SPECIFIC = (
     Alarm(
         *("ChecksLate", "warning", "tuchanka_instance_checks_late", ">", 0, 900),
         help="1 if a check of a running server has failed or timed out; else absent.",
-        says="is not checked for faulty backups, expiring certificates or old slots: those checks keep failing",
+        says="was not checked for faulty backups, expiring certificates or old slots: a check has failed",
         advice=advise("check the nodes' load and storage, then run {}", *STATUS),
     ),
     Alarm(

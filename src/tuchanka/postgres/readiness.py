@@ -395,10 +395,10 @@ def report_closed_standby(primary: Facts | None) -> Finding:
     return Finding(
         "closed",
         (
-            "does not accept connections yet: when it started, a transaction with many savepoints was open on the "
-            f"primary{culprit}"
+            "does not accept connections yet: it is still replaying its first WAL, or it has started while a "
+            f"transaction with many savepoints was open on the primary{culprit}"
         ),
-        "wait for that transaction to end; a failover does not have to wait",
+        "wait for the replay, or for that transaction to end; a failover does not have to wait",
     )
 
 

@@ -38,7 +38,8 @@ from tuchanka.topology.failover import FencingDevice
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster
 
-ROLES = {"Promoted": "primary", "Unpromoted": "standby", "Master": "primary", "Slave": "standby"}
+ROLES = dict.fromkeys(("Promoted", "Master"), "primary")
+ROLES |= dict.fromkeys(("Unpromoted", "Slave", "Promoting"), "standby")
 CONNECTED = re.compile(r"^State:\s+Connected$", re.MULTILINE)
 
 
