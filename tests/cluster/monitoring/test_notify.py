@@ -110,6 +110,9 @@ def patient_sender(monkeypatch: pytest.MonkeyPatch) -> None:
         (ALONE, PRIMARY, ["synchronous"]),
         (ALONE, Sample("2"), []),
         (PRIMARY, STANDBY, ["rejoined"]),
+        (STANDBY, replace(STANDBY, is_paused=True), ["replay-paused"]),
+        (replace(STANDBY, is_paused=True), STANDBY, ["replay-resumed"]),
+        (replace(STANDBY, is_paused=True), PRIMARY, ["promoted"]),
         (STANDBY, replace(STANDBY, started="2"), ["rejoined"]),
     ],
 )

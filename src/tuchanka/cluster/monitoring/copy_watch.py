@@ -18,6 +18,8 @@ SENTENCES = {
     "running-alone": "{instance} is running alone on {node}: new commits are on one node only",
     "synchronous": "{instance} on {node} has a synchronous standby again",
     "rejoined": "{instance} on {node} has rejoined as a streaming standby",
+    "replay-paused": "{instance} on {node} has paused its WAL replay",
+    "replay-resumed": "{instance} on {node} has resumed its WAL replay",
 }
 
 
@@ -35,6 +37,7 @@ class Sample:
     standbys: int = 0
     is_alone: bool = False
     last_commit: float = 0.0
+    is_paused: bool = False
 
     @property
     def replicates(self) -> bool:
@@ -145,6 +148,8 @@ def _list_changes(was: Sample, now: Sample) -> Iterator[str]:
     if now.receiver and (now.started, now.receiver) != (was.started, was.receiver):
         yield "rejoined"
     if not now.timeline:
+        if now.is_paused != was.is_paused:
+            yield "replay-paused" if now.is_paused else "replay-resumed"
         return
     if is_promoted := now.timeline != was.timeline:
         yield "promoted"

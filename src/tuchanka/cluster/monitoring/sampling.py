@@ -20,7 +20,8 @@ SAMPLE = """select extract(epoch from pg_postmaster_start_time()),
  case when pg_is_in_recovery() then '0' else left(pg_walfile_name(pg_current_wal_lsn()), 8) end,
  (select pid from pg_stat_wal_receiver where status = 'streaming' and last_msg_send_time <> last_msg_receipt_time),
  count(*), count(*) filter (where sync_state in ('sync', 'quorum')), string_agg(application_name, ' '),
- current_setting('synchronous_standby_names'), extract(epoch from pg_last_xact_replay_timestamp())
+ current_setting('synchronous_standby_names'), extract(epoch from pg_last_xact_replay_timestamp()),
+ case when pg_is_in_recovery() then pg_is_wal_replay_paused() end
  from pg_stat_replication where state = 'streaming'"""
 
 
@@ -29,9 +30,10 @@ def take_sample(session: Session, instance: Instance) -> tuple[Sample | None, Co
     if not (row := session.ask(SAMPLE, prepare=True, seconds=ANSWER_S)):
         may_serve = not Path(SEALED + instance.name).exists() and _may_be_primary(instance.paths.data)
         return None, CopyNews("unknown" if may_serve else "down")
-    started, timeline, receiver, senders, confirming, standbys, standby_names, last_commit = row
+    started, timeline, receiver, senders, confirming, standbys, standby_names, last_commit, paused = row
     if timeline == "0":
-        return Sample(started, receiver=int(receiver or 0)), CopyNews("standby", streams=bool(receiver))
+        sample = Sample(started, receiver=int(receiver or 0), is_paused=paused == "t")
+        return sample, CopyNews("standby", streams=bool(receiver))
     files = PairFiles(instance.name)
     is_alone = instance.is_pair and (not standby_names or Path(files.sole).exists())
     needed = re.search(r"(\d+) *\(", standby_names)

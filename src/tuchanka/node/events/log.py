@@ -55,6 +55,8 @@ KINDS: Mapping[str, tuple[Role, str]] = {
     "writable": ("note", "PostgreSQL accepts writes."),
     "serving": ("note", "The primary answers, has its VIP and its link, and has the standbys that commits need."),
     "interrupted": ("note", "The primary has ended, or lacks its VIP or its link."),
+    "replay-paused": ("note", "A standby has paused its replay of WAL."),
+    "replay-resumed": ("note", "A standby replays WAL again."),
     "vip-reached": ("note", "A standby has stopped reporting the VIP as lost."),
     "link-down": ("note", "The network interface with the node's address has lost its link."),
     "network": ("note", "One of the node's two links has failed or returned, or traffic has changed its network."),
@@ -121,7 +123,8 @@ def format_mark(event: NodeEvent) -> str:
     return f"{event.text} [event: {event.kind} {event.machine} {words}]"
 
 
-def _format_line(event: NodeEvent) -> str:
+def format_line(event: NodeEvent) -> str:
+    """Return an event as a line of the log."""
     required = NodeEvent._fields[: NodeEvent._fields.index("number") + 1]
     return json.dumps({name: getattr(event, name) for name in required} | list_facts(event)) + "\n"
 
@@ -169,7 +172,7 @@ def append_events(path: str, events: Sequence[NodeEvent]) -> None:
         log.replace(f"{path}.1")
     with log.open("a+b") as file:
         is_torn = file.tell() > 0 and os.pread(file.fileno(), 1, file.tell() - 1) != b"\n"
-        file.write(b"\n" * is_torn + "".join(map(_format_line, events)).encode())
+        file.write(b"\n" * is_torn + "".join(map(format_line, events)).encode())
         file.flush()
         os.fsync(file.fileno())
 
