@@ -3,20 +3,23 @@
 import shlex
 from bisect import bisect_right
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from operator import attrgetter
 
-from tuchanka.base.errors import DeadlineExceeded, MachineError
+from tuchanka.base.errors import DeadlineExceeded, HostError, MachineError
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited, read_sections
 from tuchanka.base.waiting import apart, both, together
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.asking import ask
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.incidents.outages import Outage, find_outages
 from tuchanka.cluster.incidents.timeline import add_flapping, merge_events
 from tuchanka.cluster.open_changes import SHOW, OpenChange, join_changes
+from tuchanka.cluster.state_store.record import TextRecord
 from tuchanka.machines.base import Node
-from tuchanka.node.events.log import DIRECTORY, LOG, NodeEvent, parse_events
+from tuchanka.node.events.log import DIRECTORY, LOG, NodeEvent, format_line, parse_events
 from tuchanka.node.events.rules import EventFinder, EventRule, make_journal_command, name_instances
 from tuchanka.services.observer import list_observed
 from tuchanka.services.recorder import RECORDER_UNIT
@@ -52,12 +55,31 @@ async def read_timeline(deployment: Deployment, cluster: Cluster, since: float) 
     others = map(deployment.machine, filter(deployment.made, list_observed(deployment.topology, cluster)))
     of_others = apart(*(ask(machine, SHOW_LOG, timeout=JOURNAL_S) for machine in others))  # no outage rests on those
     answers, (logs, _) = await both(together(*(_read_node(node, rules, since) for node in nodes)), of_others)
-    events, _ = add_flapping(merge_events(event for found, *_ in answers for event in found))
-    outages = [outage for outage in find_outages(events, cluster.instances) if (outage.ended or since) >= since]
     unread = {node.name: why for node, (_, why, _) in zip(nodes, answers, strict=True) if why}
+    events: list[NodeEvent] = []
+    for node, (recorded, why, _) in zip(nodes, answers, strict=True):
+        events += sync_event_cache(deployment.folder, node.name, recorded, is_complete=not why)
+    events, _ = add_flapping(merge_events(events))
+    outages = [outage for outage in find_outages(events, cluster.instances) if (outage.ended or since) >= since]
     changes = join_changes(cluster.name, (shown for *_, shown in answers))
     events = sorted([*events, *(event for log in logs for event in parse_events(log.stdout))], key=attrgetter("time"))
     return Timeline(cluster.name, [event for event in events if event.time >= since], outages, unread, changes)
+
+
+def sync_event_cache(
+    folder: StateFolder, node: str, events: Sequence[NodeEvent], *, is_complete: bool
+) -> Sequence[NodeEvent]:
+    """Cache a node's complete events in the state folder, or complete them from that cache; return them.
+
+    Only the node that has taken over knows when an outage ended, and that node may be off at the next reading.
+    """
+    cache = TextRecord(f"{folder.logs.name}/{node}.events", mode=0o600, is_raw=True)
+    if not is_complete:
+        return [*{*events, *parse_events(cache.read(folder.path) or "")}]
+    if folder.exists:
+        with suppress(HostError, OSError):  # a full disk must not hide the events
+            cache.write(folder.path, "".join(map(format_line, events)))
+    return events
 
 
 async def _read_node(node: Node, rules: Sequence[EventRule], since: float) -> tuple[list[NodeEvent], str, str]:

@@ -1,11 +1,14 @@
 """From samples to events, and from events to outages and lost commits."""
 
 from dataclasses import replace
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 from tests.cluster.incidents.pair import DOWN, PRIMARY, TOPOLOGY
+from tuchanka.cluster.deployment.folder import StateFolder
+from tuchanka.cluster.event_log import sync_event_cache
 from tuchanka.cluster.incidents.losses import judge_loss
 from tuchanka.cluster.incidents.news import CopyNews
 from tuchanka.cluster.incidents.outages import find_outages
@@ -74,6 +77,22 @@ def test_an_outage_is_as_precise_as_its_events(name: str):
 
 def test_the_log_of_the_standby_is_enough():
     assert list_durations(read_story(f"1 b rejoined; {LOSS}")) == ["about 6 s"]
+
+
+def test_an_outage_stays_as_it_was_while_the_successor_is_off(tmp_path: Path):
+    folder = StateFolder(tmp_path)
+    folder.marker.write_text("{}")
+    of_a = read_story("1 a serving; 103 a node-down since=99; 118 a rejoined")
+    events = sync_event_cache(folder, "b", read_story(LOSS), is_complete=True)
+    cached = sync_event_cache(folder, "b", [], is_complete=False)
+    assert list_durations(sorted([*of_a, *cached])) == list_durations(sorted([*of_a, *events])) == ["about 6 s"]
+    assert list_durations(of_a) == ["0 to 20 s"]
+
+
+def test_events_create_no_state_folder(tmp_path: Path):
+    events = read_story(LOSS)
+    assert sync_event_cache(StateFolder(tmp_path / "none"), "b", events, is_complete=True) == events
+    assert [*tmp_path.iterdir()] == []
 
 
 def test_an_asynchronous_primary_may_serve_while_it_is_cut_off():
