@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import chain
+from operator import attrgetter
 
 from tuchanka.api.call import Call, by_hand
 from tuchanka.api.opening import open_as_described, select_clusters
@@ -74,9 +75,13 @@ class ClusterWatch:
         self._blank = frozenset[str]()
         self._machines = {cluster.name: service_health.around(deployment, cluster) for cluster in chosen}
 
-    async def look(self, *, reads_kept: bool = True) -> Seen:
-        """Observe the clusters once; with ``reads_kept``, a thorough pass also rereads the monitors' reports."""
-        thorough = time.monotonic() - self._looked >= THOROUGH_S
+    async def look(self, *, thorough: bool | None = None, reads_kept: bool = True) -> Seen:
+        """Observe the clusters once; with ``reads_kept``, a thorough pass also rereads the monitors' reports.
+
+        By default, the pass is ``thorough`` if that is due. The first pass must be thorough.
+        """
+        if thorough is None:
+            thorough = time.monotonic() - self._looked >= THOROUGH_S
         observing = together(
             *(stack_of(cluster).observe(self.deployment, cluster, thorough=thorough) for cluster in self.chosen)
         )
@@ -94,8 +99,10 @@ class ClusterWatch:
             self._states = {state.name: state for state in states}
             self._looked = time.monotonic()
         else:
-            states = [carry_over_checks(self._states.get(state.name), state) for state in await observing]
-        return self._judge(states)
+            states = [carry_over_checks(self._states[state.name], state) for state in await observing]
+            for state in states:
+                self._problems |= dict.fromkeys(_list_changed_nodes(self._states[state.name], state), ())
+        return self.judge(states)
 
     async def _find_blank(self, states: Sequence[ClusterState]) -> frozenset[str]:
         """Return the machines without tuchanka's files. They always cause a finding, so healthy ones are skipped."""
@@ -111,7 +118,7 @@ class ClusterWatch:
             self._kept.pop(name, None)
         await read_kept(self.deployment, machines, self._kept)
 
-    def _judge(self, states: Sequence[ClusterState], age_s: float | None = None) -> Seen:
+    def judge(self, states: Sequence[ClusterState], age_s: float | None = None) -> Seen:
         """Return the states with their findings and warnings; ``age_s`` dates the states."""
         stamp = partial(_stamp_findings, observer=socket.gethostname(), observed_at=time.time() - (age_s or 0))
         findings, warnings, reasons = {}, {}, {}
@@ -178,7 +185,7 @@ class ClusterWatch:
             states.append(state)
         self._problems = {name: list_service_problems(name, record.report) for name, record in stored.items()}
         self._services = await service_health.machines(self.deployment, self._problems)
-        return self._judge(states, max(ages))
+        return self.judge(states, max(ages))
 
     async def _add_losses(self, cluster: Cluster, state: ClusterState) -> ClusterState:
         """Return the state with findings about commits that a failover has lost, if any copy is stopped."""
@@ -197,9 +204,14 @@ class ClusterWatch:
         unreached = any(node.why_silent for state in seen.states for node in state.nodes)  # that took its time
         if not unreached and (is_doubtful or any(state.late and seen.reasons[state.name] for state in seen.states)):
             await asyncio.sleep(AGAIN_S)
-            self._looked = -math.inf
-            seen = await self.look(reads_kept=False)
+            seen = await self.look(thorough=True, reads_kept=False)
         return seen
+
+
+def _list_changed_nodes(before: ClusterState, after: ClusterState) -> list[str]:
+    """Return the nodes that have come or gone, so that the earlier checks of their services no longer hold."""
+    describe_node = attrgetter("power", "silent", "stack_running")
+    return [node.name for node in after.nodes if describe_node(node) != describe_node(before.node(node.name))]
 
 
 def _stamp_findings(findings: Iterable[Finding], observer: str, observed_at: float) -> tuple[Finding, ...]:

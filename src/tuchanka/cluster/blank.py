@@ -12,7 +12,6 @@ from tuchanka.base.findings import Finding
 from tuchanka.base.waiting import paced
 from tuchanka.cluster.deployment.model import Deployment, needed_by
 from tuchanka.cluster.deployment.record import RECORD
-from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.health import ABSENCE_ALARMS, PAIR_CODES, RESTORE
 from tuchanka.cluster.state import ClusterState
 from tuchanka.services.node_package import HOME
@@ -40,7 +39,7 @@ def list_suspects(topology: Topology, cluster: Cluster, state: ClusterState) -> 
 
 async def find_blank(deployment: Deployment, names: Collection[str]) -> set[str]:
     """Return the named servers that have none of tuchanka's files; one that answers too late is left out."""
-    if not (names and isinstance(deployment, Servers)) or deployment.topology.adopted:
+    if not (names and deployment.topology.on_servers) or deployment.topology.adopted:
         return set()
 
     async def is_blank(name: str) -> bool:

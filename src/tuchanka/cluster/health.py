@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
+from operator import attrgetter
 
 from tuchanka.base.advice import Advice, advise, quote_command
 from tuchanka.base.findings import Code, Finding, name_copy
@@ -30,6 +31,7 @@ CONTROL_ALARMS = (
 """The alarms that a change may cause while it controls the servers."""
 PAIR_CODES: Mapping[str, Code] = {"synchronous": "pair-unready", "alone": "pair-alone", "waiting": "pair-waiting"}
 RESTORE = ("tuchanka", "restore")
+UNCHECKED = Finding("unknown", "was not checked since its servers changed their state", "wait for the next check")
 _report_absence = partial(Finding, alarms=ABSENCE_ALARMS, is_general=True)
 
 
@@ -402,21 +404,19 @@ def describe_pairs(state: ClusterState) -> Iterator[str]:
             yield line
 
 
-def carry_over_checks(thorough: ClusterState | None, quick: ClusterState) -> ClusterState:
-    """Return a quickly observed state, completed with the results that only the last thorough observation has."""
-    if thorough is None:
-        return quick
-    earlier = {instance.name: instance for instance in thorough.instances}
-    instances = tuple(_carry_over_instance(earlier.get(instance.name), instance) for instance in quick.instances)
+def carry_over_checks(thorough: ClusterState, quick: ClusterState) -> ClusterState:
+    """Return a quickly observed state, completed with those results of the last thorough one that still hold."""
+    instances = tuple(_carry_over_instance(thorough.instance(seen.name), seen) for seen in quick.instances)
     return replace(quick, instances=instances, **{name: getattr(thorough, name) for name in quick.FOUND})
 
 
-def _carry_over_instance(thorough: InstanceState | None, quick: InstanceState) -> InstanceState:
-    """Return ``quick`` with the checks of ``thorough``; its failover doubts and slots need the same primary."""
-    copies = []
-    for copy in quick.copies:
-        checked = (thorough and thorough.copy(copy.node)) or copy
-        copies.append(replace(copy, found=checked.found, pending=checked.pending, gauges=checked.gauges))
-    if thorough is None or thorough.primary != quick.primary:
-        return replace(quick, copies=tuple(copies), doubts=(), slots=())
-    return replace(quick, copies=tuple(copies), doubts=thorough.doubts, slots=thorough.slots)
+def _carry_over_instance(thorough: InstanceState, quick: InstanceState) -> InstanceState:
+    """Return ``quick`` with the checks of ``thorough``, or as ``UNCHECKED`` if a server has changed its state."""
+    describe_server = attrgetter("role", "in_recovery", "state")
+    if [*map(describe_server, thorough.copies)] != [*map(describe_server, quick.copies)]:
+        return replace(quick, doubts=(*quick.doubts, UNCHECKED))
+    copies = tuple(
+        replace(copy, found=checked.found, pending=checked.pending, gauges=checked.gauges)
+        for copy, checked in zip(quick.copies, thorough.copies, strict=True)
+    )
+    return replace(quick, copies=copies, doubts=thorough.doubts, slots=thorough.slots)

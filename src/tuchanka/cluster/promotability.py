@@ -32,6 +32,12 @@ def find_promotion_obstacles(
         yield copy.passed_over
     if planned:
         return
+    if state.maintenance and not state.node(copy.node).maintenance:
+        advice = advise("run {} when the work is done", "tuchanka", "maintenance", "off", state.name)
+        yield Finding("maintenance", "would not be promoted: the cluster is in maintenance", *advice)
+    for complaint in state.complaints():
+        if (complaint.code, complaint.instance) == ("unmanaged", instance.name):
+            yield Finding("unmanaged", "would not be promoted: it is not managed", complaint.hint, complaint.remedy)
     yield from instance.doubts
     if copy.role == "standby" and copy.in_recovery and copy.unelectable:
         yield copy.unelectable

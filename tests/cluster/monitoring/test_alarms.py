@@ -228,6 +228,14 @@ def test_the_complaint_of_a_node_that_has_left_the_cluster_is_not_checked_again(
     assert (lab.asked, seen.found) == (1, found)
 
 
+def test_a_node_that_is_back_has_no_service_problems_of_its_absence(monkeypatch: pytest.MonkeyPatch) -> None:
+    found = {A: ("the archive is late",), B: ("the services can't be checked",)}
+    monkeypatch.setattr("tuchanka.cluster.deployment.service_health.problems", mock.AsyncMock(return_value=found))
+    watch = ClusterWatch(Late(nodes(HEALTHY, B, power="off"), HEALTHY), (CLUSTER,))  # type: ignore[arg-type]
+    asyncio.run(watch.look())
+    assert asyncio.run(watch.look(thorough=False)).reasons[CLUSTER.name] == ("the archive is late",)
+
+
 def test_the_services_of_a_node_that_is_off_are_not_mentioned(monkeypatch: pytest.MonkeyPatch) -> None:
     found = {A: ("the archive is late",), B: ("the services can't be checked",)}
     monkeypatch.setattr("tuchanka.cluster.deployment.service_health.problems", mock.AsyncMock(return_value=found))

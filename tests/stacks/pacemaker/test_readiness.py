@@ -14,7 +14,7 @@ from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, primary, standb
 from tests.stacks.pacemaker.views import look as looked
 from tuchanka.base.errors import DeploymentError, SwitchoverRefused
 from tuchanka.cluster.alarms import judge_alarms, measure_cluster, measure_clusters
-from tuchanka.cluster.health import carry_over_checks, describe_pending_restarts
+from tuchanka.cluster.health import UNCHECKED, carry_over_checks, describe_pending_restarts
 from tuchanka.cluster.promotability import find_promotion_obstacles
 from tuchanka.cluster.state import ClusterState
 from tuchanka.postgres.dependencies import parse_inventory
@@ -255,7 +255,34 @@ def test_findings_stay_until_the_next_thorough_look():
     thorough = seen(B, inspected(B, [], [], paused=True), constraints=(BAN,))
     quick = join_reports(CLUSTER, healthy())
     assert carry_over_checks(thorough, quick) == thorough
-    assert carry_over_checks(None, quick) == quick
+
+
+def test_a_standby_that_is_being_promoted_is_not_stopped():
+    crm = replace(view(), roles={("krogan2", B): "Promoting"})
+    state = join_reports(CLUSTER, {A: NodeReport("off", "absent"), B: replace(healthy()[B], crm=crm)})
+    assert state.instance("krogan2").copy(B).role == "standby"
+
+
+def test_checks_do_not_outlive_a_change_of_the_servers():
+    while_off = join_reports(CLUSTER, healthy() | {B: NodeReport("off", "absent")})
+    state = carry_over_checks(while_off, join_reports(CLUSTER, healthy()))
+    assert [*find_promotion_obstacles(state, "krogan2", state.instance("krogan2").copy(B))] == [UNCHECKED]
+    paused = seen(B, inspected(B, [], [], paused=True))
+    assert carry_over_checks(paused, while_off).instance("krogan2").copy(B).found == ()
+
+
+@pytest.mark.parametrize(
+    ("change", "codes"),
+    [
+        ({"maintenance": True}, ["maintenance"]),
+        ({"unmanaged": ("krogan2",)}, ["unmanaged"]),
+        ({"unmanaged": ("krogan2s1-vip",)}, []),
+    ],
+)
+def test_a_standby_is_not_ready_while_pacemaker_would_not_promote_it(change: dict[str, Any], codes: list[str]):
+    state = replace(seen(), **change)
+    obstacles = find_promotion_obstacles(state, "krogan2", state.instance("krogan2").copy(B))
+    assert [obstacle.code for obstacle in obstacles] == codes
 
 
 CONSTRAINTS = """<constraints>

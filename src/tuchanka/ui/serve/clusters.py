@@ -10,19 +10,21 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, cast
 
+from tuchanka.api.watching import ClusterWatch
 from tuchanka.base.errors import DeadlineExceeded, TuchankaError
 from tuchanka.base.runner import Completed
 from tuchanka.base.waiting import paced, together
+from tuchanka.cluster.alarms import judge_alarms, measure_clusters
 from tuchanka.cluster.changes import Change, compare_findings, compare_primaries
-from tuchanka.cluster.contract.stack import stack_of
-from tuchanka.cluster.deployment import service_health
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.event_feed import EventSource
 from tuchanka.cluster.event_log import Timeline, read_timeline
-from tuchanka.cluster.health import carry_over_checks
+from tuchanka.cluster.health import UNCHECKED, list_service_findings
+from tuchanka.cluster.monitoring.alarm_timing import AlarmOnsets, date_alarms
 from tuchanka.cluster.monitoring.exposition import UNREADABLE
 from tuchanka.cluster.state import ClusterState
 from tuchanka.machines.base import Login, Node
+from tuchanka.machines.slowness import STRETCHES, wait_for_slow_machines
 from tuchanka.measure.events.kinds import Journal
 from tuchanka.node.events.rules import STEP
 from tuchanka.topology.types import Cluster
@@ -68,21 +70,26 @@ class Past:
 
 
 class Watch:
-    """Keeps the ``findings`` of one cluster up to date, and calls ``on_news`` when it has looked."""
+    """Keeps the ``findings`` of one cluster up to date, and calls ``on_news`` when it has looked.
+
+    ``looked`` and ``checked`` are the Unix times of the last poll, and of the last thorough poll.
+    """
 
     def __init__(
         self, deployment: Deployment, cluster: Cluster, past: Past, stuck_jobs: StuckJobs, on_news: Callable[[], None]
     ) -> None:
         self.findings = Findings(cluster.name, "unknown", "querying the nodes")
-        self.looked: float | None = None
+        self.looked = self.checked = 0.0
         self.timeline: Timeline | None = None
         self._cluster, self._past, self._stuck_jobs, self._on_news = cluster, past, stuck_jobs, on_news
         self._pulses = {machine.name: self._make_pulse(machine) for machine in deployment.machines_of((cluster,))}
         self._deployment = cast("Deployment", _WithoutSilent(deployment, self._pulses))
         self._state: ClusterState | None = None
-        self._services: Mapping[str, Sequence[str]] = {}
+        self._observer = ClusterWatch(self._deployment, (cluster,))
+        self._onsets: AlarmOnsets = {}
         self._jobs: Mapping[str, int] = {}
         self._due = asyncio.Event()
+        self._looking: asyncio.Task[None] | None = None
         self._changed = self._examined = -math.inf
 
     def _make_pulse(self, machine: Node) -> Pulse:
@@ -90,7 +97,7 @@ class Watch:
         source = EventSource(self._cluster, machine.name)
         is_node = any(node.name == machine.name for node in self._cluster.nodes)
         script = source.render_follower() if is_node else "true"
-        return Pulse(machine, script, self._take_sign, partial(self._take_line, source))
+        return Pulse(machine, script, partial(self._take_sign, machine.name), partial(self._take_line, source))
 
     @property
     def signs(self) -> dict[str, Sign]:
@@ -112,8 +119,10 @@ class Watch:
             self._examined = -math.inf
         self._due.set()
 
-    def _take_sign(self) -> None:
-        """Publish a change of a machine's liveness at once, and request an early poll of the cluster."""
+    def _take_sign(self, machine: str) -> None:
+        """Publish a change of a machine's liveness at once, and poll again; no poll waits for a lost machine."""
+        if self._looking and self.signs[machine] in {"silent", "off"}:
+            self._looking.cancel()
         self._judge()
         self.stir()
 
@@ -130,12 +139,9 @@ class Watch:
         """Poll the cluster when ``stir`` requests it, and otherwise at intervals that are short after a change."""
         while True:
             self._due.clear()
-            try:
-                await self._look()
-            except UNREADABLE as error:
-                self._state = None
-                why = f"can't be read: {str(error) or type(error).__name__}"
-                self._show(Findings(self._cluster.name, "critical", why, "run 'tuchanka status' for details"))
+            with wait_for_slow_machines(STRETCHES[:1]):  # as long as "status" does
+                async with asyncio.TaskGroup() as group:
+                    self._looking = group.create_task(self._look())
             await asyncio.sleep(paced(REST_S))
             has_changed = time.monotonic() - self._changed < paced(STIRRED_S)
             with suppress(TimeoutError):
@@ -154,39 +160,56 @@ class Watch:
                 self._on_news()
 
     async def _look(self) -> None:
-        """Poll the cluster once and publish its findings; periodically also check readiness, services and jobs."""
-        deployment, cluster, now = self._deployment, self._cluster, time.monotonic()
-        # What a thorough look has found goes away only with the next one. None is made in the middle of a failover.
-        every_s = THOROUGH_S if self.findings.level == "good" else CALM_S
-        thorough = self._state is None or (now - self._examined >= every_s and now - self._changed >= OFTEN_S)
+        """Poll the roles, which is quick; then also check readiness, services and jobs if that is due."""
+        try:
+            if self._state:
+                await self._poll(thorough=False)
+            if self._state is None or self._is_check_due(self._state):
+                state = await self._poll(thorough=True)
+                self._jobs = await self._stuck_jobs(self._deployment, [(self._cluster, state)])
+        except UNREADABLE as error:
+            self._state = None
+            why = f"can't be read: {str(error) or type(error).__name__}"
+            self._show(Findings(self._cluster.name, "critical", why, "run 'tuchanka status' for details"))
+
+    def _is_check_due(self, state: ClusterState) -> bool:
+        """Say whether the cluster has just changed, or its checks are old. No check delays the view of a failover."""
+        calm_s, age_s = time.monotonic() - self._changed, time.monotonic() - self._examined
+        if calm_s < OFTEN_S and not all(instance.writable_primary for instance in state.instances):
+            return False
+        if calm_s < paced(STIRRED_S) or any(UNCHECKED in instance.doubts for instance in state.instances):
+            return True
+        return age_s >= (THOROUGH_S if self.findings.level == "good" else CALM_S)
+
+    async def _poll(self, *, thorough: bool) -> ClusterState:
+        """Observe the cluster as ``status`` does, publish its findings, and return its state."""
+        began = time.monotonic()
+        (state,) = (await self._observer.look(thorough=thorough, reads_kept=False)).states
+        self._state, self.looked = state, time.time()
         if thorough:
-            self._examined = now
-        state = await stack_of(cluster).observe(deployment, cluster, thorough=thorough)
-        self._state = state if thorough else carry_over_checks(self._state, state)
-        self.looked = time.time()
+            self.checked, self._examined = self.looked, began
         self._judge()
-        if thorough:
-            away = {node.name for node in state.nodes if not node.stack_running}
-            asked = (name for name in service_health.around(deployment, cluster) if name not in away)
-            self._services = await service_health.problems(deployment, asked)
-            self._jobs = await self._stuck_jobs(deployment, [(cluster, state)])
-            self._judge()
+        return state
 
     def _judge(self) -> None:
         """Publish findings from the last polled state and the machines' current liveness; nothing without a state."""
         if self._state is None:
             return
-        signs = self.signs
-        nodes = {node.name for node in self._cluster.nodes}
-        others = {
+        cluster, topology, signs = self._cluster, self._deployment.topology, self.signs
+        lost = {
             name: [f"{name} {'is off' if sign == 'off' else 'does not answer'}"]
             for name, sign in signs.items()
-            if name not in nodes and sign in {"off", "silent"}
+            if not topology.is_node(name) and sign in {"off", "silent"}
         }
         state = with_signs(self._state, signs)
-        self._show(
-            findings(self._deployment.topology, self._cluster, state, {**self._services, **others}, self._jobs)
-        )
+        seen = self._observer.judge([state])
+        problems = [finding for finding in seen.findings[cluster.name] if finding.subject not in lost]
+        problems += list_service_findings(lost)
+        metrics = measure_clusters([(cluster, state)], {**seen.found, **lost}, self._jobs)
+        active, moment = [judged for judged in judge_alarms(metrics) if judged.on], time.monotonic()
+        self._onsets = date_alarms(self._onsets, active, moment)
+        active_s = {judged: moment - self._onsets[judged.key, judged.alarm.severity] for judged in active}
+        self._show(findings(topology, cluster, state, problems, active_s))
 
     def _show(self, latest: Findings) -> None:
         """Publish the latest judgement of the cluster, and record what has changed."""

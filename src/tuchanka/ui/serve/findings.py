@@ -5,15 +5,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
+from tuchanka.base.advice import quote_command
 from tuchanka.base.findings import Finding
-from tuchanka.cluster.alarms import Judged, judge_alarms, measure_clusters
-from tuchanka.cluster.health import (
-    describe_changes,
-    describe_pairs,
-    describe_pending_restarts,
-    list_findings,
-    list_service_findings,
-)
+from tuchanka.cluster.alarms import Judged
+from tuchanka.cluster.health import UNCHECKED, describe_changes, describe_pairs, describe_pending_restarts
 from tuchanka.cluster.promotability import find_promotion_obstacles
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState
 from tuchanka.topology.types import Cluster, Topology
@@ -64,64 +59,61 @@ def with_signs(state: ClusterState, signs: Mapping[str, Sign]) -> ClusterState:
 
     def silence_copy(copy: Copy) -> Copy:
         """Drop the answers of the copy's server if its node is lost."""
-        return replace(copy, in_recovery=None, refused="", found=()) if copy.node in lost else copy
+        if copy.node not in lost:
+            return copy
+        return replace(copy, in_recovery=None, refused="", found=(), silent=nodes[copy.node].silent)
 
+    nodes = {node.name: silence_node(node) for node in state.nodes}
     instances = (replace(instance, copies=tuple(map(silence_copy, instance.copies))) for instance in state.instances)
-    return replace(state, nodes=tuple(map(silence_node, state.nodes)), instances=tuple(instances))
+    return replace(state, nodes=tuple(nodes.values()), instances=tuple(instances))
 
 
 def findings(
     topology: Topology,
     cluster: Cluster,
     state: ClusterState,
-    services: Mapping[str, Sequence[str]],
-    jobs: Mapping[str, int],
+    problems: Sequence[Finding],
+    active_s: Mapping[Judged, float],
 ) -> Findings:
-    """Rate a cluster's state for the web page; ``services`` maps machines to problems, ``jobs`` counts stuck jobs."""
-    problems = (*list_findings(state, cluster), *list_service_findings(services))
-    active = (alarm for alarm in judge_alarms(measure_clusters([(cluster, state)], services, jobs)) if alarm.on)
-    alarms = [_reword_no_primary(alarm, state) for alarm in active]
-    alarms.sort(key=lambda alarm: LEVELS.index(alarm.alarm.severity))
+    """Rate a cluster's state for the page; ``active_s`` has the seconds for which each active alarm has lasted.
+
+    An alarm is shown after its delay, as the monitors send it. Until then, it only makes the problems critical.
+    """
+    alarms = [judged for judged, seconds in active_s.items() if seconds >= judged.alarm.seconds]
+    alarms.sort(key=lambda judged: LEVELS.index(judged.alarm.severity))
     unready = {
         (instance.name, copy.node): _list_hindrances(state, instance, copy)
         for instance in state.instances
         for copy in instance.copies
         if copy.role != "primary"
     }
-    level: Level = "warning" if problems else "good"
-    headline = "healthy"
-    if alarms:
-        level, headline = alarms[0].alarm.severity, alarms[0].headline
-    remedies = [reason.hint for reasons in unready.values() for reason in reasons if reason.remedy]
-    remedies += (*(alarm.alarm.hint for alarm in alarms), "run 'tuchanka status' for details")
-    if level == "critical":
-        remedies = [f"{alarms[0].headline}: {alarms[0].alarm.hint}"]
+    level: Level = "good"
+    headline, hint = "healthy", ""
     if problems:
-        headline = problems[0].text
+        level = "critical" if any(judged.alarm.severity == "critical" for judged in active_s) else "warning"
+        headline, hint = problems[0].text, "run 'tuchanka status' for details"
         if problems[0].hint and problems[0].remedy:
-            headline, remedies = problems[0].says, [problems[0].hint]
+            headline, hint = problems[0].says, problems[0].hint
+        elif problems[0].remedy and level == "warning":  # in a failover, no command is needed yet
+            hint = f"run {quote_command(problems[0].remedy)}"
+    elif alarms:
+        level, headline, hint = alarms[0].alarm.severity, alarms[0].headline, alarms[0].alarm.hint
+    elif any(UNCHECKED in instance.doubts for instance in state.instances):
+        level, headline = "unknown", "checking the servers after a change"
     unknown = not state.known and (state.unseen or state.running)
     return Findings(
         name=cluster.name,
         level=level,
         headline=headline,
-        hint="" if level == "good" else remedies[0],
+        hint=hint,
         state=state,
         # If the roles are unknown, every server would be drawn as stopped.
         picture=None if unknown else seen(topology, cluster, state, problems, when=""),
         alarms=tuple(alarms),
-        problems=problems,
+        problems=tuple(problems),
         notes=(*describe_changes(state, problems), *describe_pairs(state), *describe_pending_restarts(state)),
         unready=unready,
     )
-
-
-def _reword_no_primary(alarm: Judged, state: ClusterState) -> Judged:
-    """Let the alarm ``NoPrimary`` say whether its instance has no primary or several; return any other as it is."""
-    if alarm.alarm.name != "NoPrimary":
-        return alarm
-    says = "has several primaries" if _is_served(state.instance(alarm.about)) else "has no primary that answers"
-    return replace(alarm, alarm=replace(alarm.alarm, says=says))
 
 
 def _is_served(instance: InstanceState) -> bool:

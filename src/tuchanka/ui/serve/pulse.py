@@ -11,18 +11,18 @@ from typing import Literal
 from tuchanka.base.errors import DeadlineExceeded, MachineError
 from tuchanka.base.runner import ENVIRONMENT, Runner
 from tuchanka.base.waiting import paced
+from tuchanka.cluster.deployment.asking import SILENT_S
 from tuchanka.machines.base import Power
 
 Sign = Literal["alive", "silent", "off", "unknown"]
 """``unknown``: the command hasn't run there, so only a look can tell."""
 
-SILENT_S = 0.75
 # Where this process itself was held up, what came meanwhile is read first.
 GRACE_S = 0.05
 # A connection to a machine that was reset never says that it is dead.
 GIVE_UP_S = 10.0
 # To ask for the power costs next to nothing; a login that fails is a line in the server's log.
-FIRST_RETRY_S, WHILE_OFF_S, LAST_RETRY_S = 0.1, 1.0, 15.0
+FIRST_RETRY_S, WHILE_OFF_S, LAST_RETRY_S = 0.1, 1.0, 4.0
 END_S = 2.0
 
 PROGRAM = Path(__file__).with_name("pulse.pl").read_text(encoding="utf-8")

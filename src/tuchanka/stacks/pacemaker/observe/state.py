@@ -109,7 +109,8 @@ class PacemakerState(ClusterState):
         for name in self.unmanaged:
             says = f"{name} is not managed, so Pacemaker won't recover it"
             advice = advise("run {} on a node", "pcs", "resource", "manage", name)
-            yield Finding("unmanaged", says, *advice, subject=self.name, alarms=("Unmanaged",))
+            instance = next((seen.name for seen in self.instances if seen.name == name), "")
+            yield Finding("unmanaged", says, *advice, subject=self.name, instance=instance, alarms=("Unmanaged",))
         if names := ", ".join(self.unprotected):
             says = f"the commit fence does not protect {names}, so a failover waits for the next fencing level"
             hint = "remove what is unprotected from the CIB, or set commit_fence = false"
