@@ -61,7 +61,7 @@ class Page:
         )
         self._templates.filters |= {
             "commands": self._with_commands,
-            "clock": _clock,
+            "clock": format_clock,
             "tone": choose_tone,
             "colour": colour,
             "format_duration": format_duration,
@@ -94,5 +94,6 @@ class Page:
         )
 
 
-def _clock(wall: float, form: str = "%H:%M:%S") -> str:
+def format_clock(wall: float, form: str = "%H:%M:%S") -> str:
+    """Format a Unix time in the time zone of this process, as all times on the page are."""
     return format(datetime.fromtimestamp(wall).astimezone(), form)

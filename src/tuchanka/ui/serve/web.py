@@ -1,6 +1,7 @@
 """The page's addresses. All are below its token, and none changes anything."""
 
 import json
+import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -23,7 +24,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from tuchanka.ui.report.runs import EVIDENCE
 from tuchanka.ui.serve.access import Place, refusal
 from tuchanka.ui.serve.comparisons import Comparisons
-from tuchanka.ui.serve.page import VIEWS, Page
+from tuchanka.ui.serve.page import VIEWS, Page, format_clock
 from tuchanka.ui.serve.runs import REPORT
 
 POLICY = "Content-Security-Policy"
@@ -36,6 +37,7 @@ HEADERS = {
 }
 # A run's folder may have come from anywhere.
 OF_FILES = {POLICY: "sandbox; default-src 'none'; style-src 'unsafe-inline'; frame-ancestors 'self'"}
+MOVED = "There is no such run: its directory may have been moved or removed. 'serve --runs DIR' adds a moved run."
 
 
 def application(page: Page, comparisons: Comparisons, place: Place, token: str) -> ASGIApp:
@@ -78,7 +80,7 @@ class _Answers:
 
     def _folder_of(self, key: str) -> Path:
         if key not in self._page.runs.listings:
-            raise HTTPException(404, "There is no such run: its directory may have been moved or removed.")
+            raise HTTPException(404, MOVED)
         return self._page.runs.listings[key].entry.folder
 
     async def view(self, request: Request) -> Response:
@@ -92,7 +94,7 @@ class _Answers:
 
         async def stream() -> AsyncIterator[str]:
             async for parts in self._page.board.follow(names):
-                yield f"data: {json.dumps(parts)}\n\n"
+                yield f"data: {json.dumps(parts | {'heard': format_clock(time.time())})}\n\n"
 
         return StreamingResponse(stream(), media_type="text/event-stream")
 
@@ -101,7 +103,7 @@ class _Answers:
         try:
             file = (folder / name).resolve()
             if not (file == folder / REPORT or file.is_relative_to(folder / EVIDENCE)) or not file.is_file():
-                raise HTTPException(404)
+                raise HTTPException(404, "The run has no such file." if folder.exists() else MOVED)
             file.open("rb").close()
         except (OSError, ValueError) as error:
             raise HTTPException(404, "That file can't be read.") from error

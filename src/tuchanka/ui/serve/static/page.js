@@ -41,9 +41,6 @@ function show(parts) {
 
 function showLoss() {
   if (!stale.hidden) return;
-  stale.textContent =
-    `No connection: this is how it was at ${new Date(heard).toLocaleTimeString()}. ` +
-    "If tuchanka serve was started again, open the address that it printed.";
   stale.hidden = false;
   link.textContent = "";
   document.title = "No connection";
