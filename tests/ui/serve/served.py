@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 PROGRAM = Path(sys.executable).with_name("tuchanka")
 CHROMIUM = shutil.which("chromium")
 OFFLINE = ["--disable-quic", "--disable-background-networking", "--disable-component-update", "--disable-sync"]
-OFFLINE += ["--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]
+OFFLINE += ["--host-resolver-rules=MAP page.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]
 needs_chromium = pytest.mark.skipif(CHROMIUM is None, reason="needs Debian's chromium")
 
 
@@ -74,14 +74,17 @@ def serving(folder: Path, *arguments: str | Path) -> Iterator[Served]:
 
 @contextmanager
 def browsing() -> Iterator[Page]:
-    """Give a tab in which no script may fail."""
+    """Give a tab in which no script may fail. It accepts any certificate, and is not in the server's time zone."""
     from playwright.sync_api import sync_playwright  # noqa: PLC0415 - few tests need it
 
     with (
         sync_playwright() as driver,
         closing(driver.chromium.launch(executable_path=CHROMIUM, args=["--disable-gpu", *OFFLINE])) as browser,
     ):
-        tab = browser.new_context(permissions=["clipboard-read", "clipboard-write"]).new_page()
+        permissions = ["clipboard-read", "clipboard-write"]
+        tab = browser.new_context(
+            permissions=permissions, ignore_https_errors=True, timezone_id="Asia/Kathmandu"
+        ).new_page()
         tab.set_default_timeout(HANGS_S * 1000)
         errors: list[object] = []
         tab.on("pageerror", lambda error: errors.append(error))  # noqa: PLW0108 - Playwright marks the function

@@ -4,8 +4,10 @@ import http.client
 import re
 import shutil
 import signal
+import socket
 import ssl
 import subprocess
+import time
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -13,18 +15,23 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from tests.conftest import ROOT
 from tests.measure.analysis.forged import power_loss
 from tests.measure.heartbeat.server import USER, binaries, created
 from tests.measure.session.replicated import Measurement, conninfo
 from tests.patience import HANGS_S, until
+from tests.ports import reserve_port
 from tests.ui.serve.served import Served, browsing, needs_chromium, serving
 from tuchanka.measure.events.history import FILE, to_json
 from tuchanka.ui.cli.main import main
 from tuchanka.ui.report.write import write_reports
+from tuchanka.ui.serve.page import format_clock
 from tuchanka.ui.serve.register import Entry, announce_run, page_address
+from tuchanka.ui.serve.web import MOVED
 
 pytestmark = pytest.mark.slow
 PROGRAMS = binaries()
+HAPROXY = shutil.which("haproxy") or shutil.which("/usr/sbin/haproxy")
 MARKUP = "<b>&'\"ö"
 
 
@@ -88,11 +95,20 @@ def test_of_a_folder_only_the_report_and_the_evidence_are_served(served: Served,
         assert served.get(f"{run}/{name}")[0] == 404
 
 
+def test_the_link_of_a_moved_run_says_what_has_happened(served: Served, tmp_path: Path):
+    record(folder := tmp_path / "moved")
+    with announce_run(folder):
+        served.wait_for("runs", Entry(folder).key)
+        folder.rename(tmp_path / "elsewhere")
+        assert served.get(f"run/{Entry(folder).key}/report.html") == (404, MOVED)
+    until(lambda: Entry(folder).key not in served.get("runs")[1])
+
+
 def test_runs_are_compared_and_no_run_is_added(served: Served, home: Path):
     asked, listed = f"compare?run={key(home, MARKUP)}&run={key(home, 'before')}", served.get("runs")
     until(lambda: served.get(asked)[0] != 202)
     assert "ö beside before" in served.get(asked)[1]
-    assert served.get("runs") == listed
+    assert served.get("runs")[1].partition("<main>")[2] == listed[1].partition("<main>")[2]
 
 
 def test_a_damaged_run_says_so_and_hides_no_other(served: Served, tmp_path: Path):
@@ -135,6 +151,46 @@ def test_tls_and_an_end_while_somebody_looks(home: Path, tmp_path: Path):
                 page.process.terminate()
                 events.read()
         page.process.wait(HANGS_S)
+
+
+@needs_chromium
+@pytest.mark.skipif(not (HAPROXY and shutil.which("openssl")), reason="needs haproxy and openssl")
+@pytest.mark.usefixtures("home")
+def test_the_page_is_live_behind_the_reverse_proxy_of_the_manual(tmp_path: Path):
+    make = "openssl req -x509 -newkey rsa:2048 -nodes -keyout page.pem.key -out page.pem -subj /CN=page.test"
+    subprocess.run(make.split(), cwd=tmp_path, capture_output=True, check=True, timeout=HANGS_S)
+    front, back = reserve_port(), reserve_port()
+    manual = (ROOT / "docs/how-to/serve.md").read_text()
+    config = manual.partition("```haproxy\n")[2].partition("```")[0].replace("/etc/haproxy", str(tmp_path))
+    (tmp_path / "haproxy.cfg").write_text(config.replace(":443", f"127.0.0.1:{front}").replace(":8750", f":{back}"))
+    options = ("--runs-only", "--listen", f"127.0.0.1:{back}", "--url", f"https://page.test:{front}")
+
+    def is_listening() -> bool:
+        with socket.socket() as client:
+            return client.connect_ex(("127.0.0.1", front)) == 0
+
+    with (
+        serving(tmp_path, *options) as page,
+        browsing() as tab,
+        subprocess.Popen([HAPROXY, "-db", "-f", tmp_path / "haproxy.cfg"]) as proxy,
+    ):
+        try:
+            until(is_listening)
+            assert tab.goto(f"https://page.test:{front}/runs").status == 403
+            tab.goto(f"{page.address}runs")
+            tab.wait_for_selector("#link:has-text('live')")
+            record(tmp_path / "meanwhile")
+            (tmp_path / "tuchanka-reports").mkdir()
+            (tmp_path / "meanwhile").rename(tmp_path / "tuchanka-reports/meanwhile")
+            tab.click("li:has-text('meanwhile') a")
+            tab.wait_for_selector("h1:has-text('took no writes')")
+            tab.goto(f"{page.address}runs")
+            tab.wait_for_selector("#link:has-text('live')")
+        finally:
+            proxy.terminate()
+        tab.wait_for_selector("#stale")
+        last_heard = tab.text_content("#stale time")
+    assert last_heard in {format_clock(time.time() - age_s) for age_s in range(int(4 * HANGS_S))}
 
 
 def test_what_keeps_it_from_starting_is_one_line(served: Served, home: Path, capsys: pytest.CaptureFixture[str]):
