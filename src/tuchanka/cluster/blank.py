@@ -39,7 +39,7 @@ def list_suspects(topology: Topology, cluster: Cluster, state: ClusterState) -> 
 
 async def find_blank(deployment: Deployment, names: Collection[str]) -> set[str]:
     """Return the named servers that have none of tuchanka's files; one that answers too late is left out."""
-    if not (names and deployment.topology.on_servers) or deployment.topology.adopted:
+    if not names or deployment.topology.environment.owns_machines or deployment.topology.adopted:
         return set()
 
     async def is_blank(name: str) -> bool:
