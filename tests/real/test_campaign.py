@@ -74,3 +74,4 @@ def test_sigterm_heals_and_writes_every_report(disturbed: RealLab, tmp_path: Pat
     assert {"history.jsonl", "summary.json", "report.html", "junit.xml"} <= {file.name for file in out.iterdir()}
     (interrupted,) = trials(out)
     assert (interrupted["recovered"], kinds(out)["trial-ended"]) == (False, 1)
+    assert "the run is incomplete (0 of 5 trials)" in (out / "junit.xml").read_text()

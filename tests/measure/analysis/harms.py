@@ -294,7 +294,7 @@ UNKNOWN = (
         swap(CommitsCounted, lambda e: None if e.instance == OTHER else e),
         (with_another,),
     ),
-    Harm("nothing read", ("reads stay", "reads in order"), swap(Read, lambda _: None)),
+    Harm("nothing read", ("reads", "reads stay", "reads in order"), swap(Read, lambda _: None)),
     Harm("connections without a number", "reads in order", swap(Read, lambda e: replace(e, connection=None))),
     Harm("no log positions", "most advanced", swap(RoleProbe, lambda e: replace(e, lsn=None))),
     Harm("no standbys asked for", "redundancy", swap(Streaming, lambda _: None)),

@@ -73,7 +73,7 @@ def test_what_could_not_be_checked_is_no_pass(harm: Harm) -> None:
 
 def test_every_check_is_violated_by_a_harm_or_can_be_left_unmade() -> None:
     assert {name for harm in HARMS for name in harm.checks} == set(ALL) - {"stable", "recorder"}
-    assert {name for harm in UNKNOWN for name in harm.checks} == set(ALL) - {"writes", "reads", "healthy"}
+    assert {name for harm in UNKNOWN for name in harm.checks} == set(ALL) - {"writes", "healthy"}
 
 
 @pytest.mark.parametrize("name", ALL)

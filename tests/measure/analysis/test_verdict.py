@@ -82,7 +82,7 @@ def test_without_a_restore_healthy_is_enough() -> None:
 @pytest.mark.parametrize(
     ("kind", "words"),
     [
-        (TrialEnded, "interrupted"),
+        (TrialEnded, "the end was not recorded"),
         (ServiceStable, "did not become stable"),
         (FaultInjected, "no fault was injected"),
         (Write, "no test write"),

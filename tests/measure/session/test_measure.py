@@ -305,6 +305,7 @@ def test_ctrl_c_heals_and_what_stays_broken_is_the_last_word(server: Server, tmp
         assert measurement.end() == 1, measurement.printed
     assert tries.read_text().split() == ["again", "again"]
     assert measurement.printed.splitlines()[-1].startswith("NOT REPAIRED")
+    assert "the run is incomplete (interrupted)" in measurement.printed
 
 
 @pytest.mark.parametrize(

@@ -19,7 +19,15 @@ from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.measure.events.kinds import Event, EvidenceKept, RolledBack, RunStarted, TrialEnded, TrialStarted
+from tuchanka.measure.events.kinds import (
+    Event,
+    EvidenceKept,
+    RolledBack,
+    RunCompleted,
+    RunStarted,
+    TrialEnded,
+    TrialStarted,
+)
 from tuchanka.stacks.pacemaker.stack import STACK
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.load import load
@@ -228,6 +236,11 @@ def test_stop_on_failure_starts_nothing_more(world: World):
     world.played = lambda _, trial: "no luck" if trial.number == 2 else ""
     world.run(options("tuchanka2", rounds=5), stop_on_failure=True)
     assert world.numbers() == [1, 2]
+    assert not any(isinstance(event, RunCompleted) for event in world.events)
+
+
+def test_a_campaign_is_completed_by_its_last_trial(world: World):
+    assert isinstance(world.run(options("tuchanka2", rounds=2))[-1], RunCompleted)
 
 
 @pytest.mark.slow
@@ -236,6 +249,7 @@ def test_no_trial_starts_when_the_time_is_over(world: World, monkeypatch: pytest
     monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: 10.0 * len(world.trials)))
     world.run(options("tuchanka2", rounds=5, duration_s=35.0))
     assert world.numbers() == [1, 2, 3, 4]
+    assert isinstance(world.events[-1], RunCompleted)
     world.trials.clear()
     world.run(options("tuchanka2", rounds=5, duration_s=35.0), used_s=15.0)
     assert world.numbers() == [1, 2]

@@ -30,7 +30,7 @@ def printed(what: RenderableType, width: int) -> str:
 @pytest.mark.parametrize("width", [60, 80, 100, 160])
 def test_trials(width: int):
     text = " ".join(printed(trials_table(judge(power_loss())), width).split())
-    for words in ("power-off of tuchanka2a (primary)", "krogan2", "failed", "lost"):
+    for words in ("power-off of tuchanka2a (primary)", "krogan2", "inconclusive", "lost"):
         assert words in text
 
 

@@ -14,7 +14,7 @@ RUN = run_of(power_loss(), Path("nowhere"), RULES)
 
 def test_every_figure_of_a_trial_is_a_sample_with_its_time() -> None:
     lines = openmetrics(Report(Path(), (RUN,))).splitlines()
-    samples = [line for line in lines if not line.startswith("#")]
+    samples = [line for line in lines if line.startswith("tuchanka_trial_")]
     assert len(samples) == len(METRICS)
     assert samples[0].startswith("tuchanka_trial_writes_away_seconds{")
     assert 'fault="power-off",instance="krogan2"' in samples[0]
@@ -26,7 +26,7 @@ def test_a_load_has_its_figures_too() -> None:
     run = run_of(under_load(acknowledged), Path("nowhere"), RULES)
     lines = openmetrics(Report(Path(), (run,))).splitlines()
     samples = {line.partition("{")[0]: float(line.split()[-2]) for line in lines if not line.startswith("#")}
-    assert len(samples) == len(METRICS) + len(LOAD_METRICS)
+    assert len(samples) == 1 + len(METRICS) + len(LOAD_METRICS)
     assert samples["tuchanka_trial_load_before_per_second"] == RATE
     assert samples["tuchanka_trial_load_during_p99_seconds"] == 8
     assert samples["tuchanka_trial_load_commits_lost"] == 0

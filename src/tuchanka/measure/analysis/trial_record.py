@@ -134,6 +134,11 @@ class TrialRecord:
         return tuple(self.started.broken) or (self.started.target,)
 
     @property
+    def is_complete(self) -> bool:
+        """Whether the trial came to its end by itself, and the history has that end."""
+        return self.ended is not None and not self.ended.interrupted
+
+    @property
     def end(self) -> float:
         """When the trial ended."""
         return self.ended.t if self.ended else math.inf

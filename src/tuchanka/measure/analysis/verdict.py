@@ -3,14 +3,17 @@
 ``docs/reference/measuring.md`` says in words what each figure means and what it doesn't show.
 """
 
+import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from statistics import median
+from typing import Literal, get_args
 
 from tuchanka.measure.analysis.application import ApplicationFigures, application_figures
 from tuchanka.measure.analysis.checks import CheckResult
-from tuchanka.measure.analysis.checks.catalogue import EXAMINERS, Examiner, examine
+from tuchanka.measure.analysis.checks.catalogue import EXAMINERS, NO_END, Examiner, examine
+from tuchanka.measure.analysis.checks.drill import RPO, RTO
 from tuchanka.measure.analysis.checks.habits import HabitResult, judge_habits
 from tuchanka.measure.analysis.checks.safety import times_back
 from tuchanka.measure.analysis.checks.service import blind_s
@@ -31,6 +34,10 @@ from tuchanka.measure.events.journal import Fencing, fencings
 from tuchanka.measure.events.kinds import Event, RejoinAwaited
 from tuchanka.measure.ranges import Range, length, to_ranges
 from tuchanka.node.events.rules import EventRule
+
+Result = Literal["recovered", "objective missed", "inconclusive", "incomplete", "failed"]
+RESULTS: tuple[Result, ...] = get_args(Result)
+"""From the best to the worst; only the first is a pass."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,8 +144,9 @@ class Verdict:
     """What one trial showed. Seconds are floats; None where there was nothing to measure, or it couldn't be.
 
     ``fencing`` has who was fenced after the fault, its times in seconds since then. ``predicted`` maps a phase to its
-    seconds. ``load`` and ``application`` are None where there was none. ``problems`` say in words why the trial isn't
-    recovered.
+    seconds. ``load`` and ``application`` are None where there was none. ``problems`` say in words why the trial did
+    not pass. ``write_outage_s`` and ``read_outage_s`` are 0 without an outage, infinite if the service never came
+    back, and None if that is unknown.
     """
 
     subject: Subject
@@ -150,6 +158,10 @@ class Verdict:
     anatomy: Anatomy
     predicted: dict[str, float]
     recovery: Recovery
+    result: Result
+    is_complete: bool
+    write_outage_s: float | None
+    read_outage_s: float | None
     load: LoadFigures | None = None
     application: ApplicationFigures | None = None
     fencing: tuple[Fencing, ...] = ()
@@ -159,7 +171,7 @@ class Verdict:
 
     @property
     def recovered(self) -> bool:
-        """Whether the trial ended by itself, and every promise was kept."""
+        """Whether the trial has passed: it is complete, and has kept every promise and objective."""
         return not self.problems
 
     @property
@@ -192,11 +204,13 @@ def judge_trial(
     through = reads(trial, last)
     again = None if injected is None else redundancy(own, injected)
     checks = examine(trial, examiners)
-    return Verdict(
+    service = _service(trial, ours, through)
+    is_observed = trial.is_complete and injected is not None
+    verdict = Verdict(
         subject=Subject(
             started.trial, started.cluster, started.instance, started.fault, started.target, started.target_role
         ),
-        service=_service(trial, ours, through),
+        service=service,
         commits=_commits(own),
         safety=_safety(trial),
         restoration=_restoration(trial, again),
@@ -210,6 +224,48 @@ def judge_trial(
         checks=checks,
         habits=judge_habits(trial),
         problems=tuple(_problems(trial, checks)),
+        result=_classify(trial, checks),
+        is_complete=trial.is_complete,
+        write_outage_s=_rate_outage(service.reaction_s, is_open=bool(ours), is_observed=is_observed),
+        read_outage_s=_rate_outage(
+            service.read_reaction_s, is_open=service.reads_lost, is_observed=is_observed and bool(through)
+        ),
+    )
+    return verdict if trial.is_complete else _keep_observed(verdict)
+
+
+def _classify(trial: TrialRecord, checks: tuple[CheckResult, ...]) -> Result:
+    """Return a trial's result. It has "failed" only if it was aborted, or a promise is known to be violated."""
+    violated = {check.name for check in checks if check.outcome == "violated"}
+    if violated - {RTO, RPO} or (trial.is_complete and trial.ended and trial.ended.problem):
+        return "failed"
+    if not trial.is_complete:
+        return "incomplete"
+    if any(check.is_problem and check.outcome == "not checked" for check in checks):
+        return "inconclusive"
+    return "objective missed" if violated else "recovered"
+
+
+def _rate_outage(reaction_s: float | None, *, is_open: bool, is_observed: bool) -> float | None:
+    """Return the reaction. Without one: None unless all was observed, infinity if an outage is open, else 0."""
+    if reaction_s is not None or not is_observed:
+        return reaction_s
+    return math.inf if is_open else 0.0
+
+
+def _keep_observed(verdict: Verdict) -> Verdict:
+    """Return an incomplete trial's verdict in which harm that wasn't seen is unknown, as is the end of an outage."""
+    safety, recovery = verdict.safety, verdict.recovery
+    return replace(
+        verdict,
+        service=replace(verdict.service, reads_lost=False),
+        commits=replace(verdict.commits, lost=verdict.commits.lost or None),
+        safety=Safety(safety.dual_primary_s or None, None, None, None, safety.vip_shared_s or None),
+        restoration=replace(verdict.restoration, alone_s=verdict.restoration.alone_s or None),
+        recovery=Recovery(None, None, recovery.lost or None, recovery.lost_s if recovery.lost else None),
+        load=verdict.load and replace(verdict.load, lost=verdict.load.lost or None),
+        application=None,
+        fencing=tuple(fencing for fencing in verdict.fencing if fencing.ended is not None),
     )
 
 
@@ -308,17 +364,14 @@ def _restoration(trial: TrialRecord, again: Redundancy | None) -> Restoration:
 
 
 def _problems(trial: TrialRecord, checks: tuple[CheckResult, ...]) -> Iterator[str]:
-    """Yield why the trial isn't recovered. A check that couldn't be made is a problem, not a pass.
-
-    Of a trial that was interrupted that says nothing more.
-    """
-    interrupted = trial.ended is None or trial.ended.interrupted
-    if interrupted:
+    """Yield why the trial did not pass: how it ended, and the checks that are a problem."""
+    if trial.ended is None:
+        yield NO_END
+    elif trial.ended.interrupted:
         yield "the trial was interrupted"
-    elif trial.ended and trial.ended.problem:
+    elif trial.ended.problem:
         yield trial.ended.problem
-    bad = {"violated"} if interrupted else {"violated", "not checked"}
-    yield from dict.fromkeys(check.detail for check in checks if check.outcome in bad)
+    yield from dict.fromkeys(check.detail for check in checks if check.is_problem)
 
 
 def _read_back(through: tuple[Reads, ...]) -> float | None:

@@ -53,6 +53,7 @@ class RunStarted(Event):
 
     A run that was interrupted and goes on has another one. ``command`` is the command line that repeats it.
     ``helpers`` says of each helper whether it was in force; empty where that wasn't recorded.
+    With ``records_completion``, the run is incomplete unless its history has ``RunCompleted``.
     """
 
     kind: ClassVar[str] = "run-started"
@@ -64,6 +65,14 @@ class RunStarted(Event):
     memory_bytes: int = 0
     command: str = ""
     helpers: dict[str, bool] = field(default_factory=dict)
+    records_completion: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class RunCompleted(Event):
+    """The run has done all its trials, or has used up its duration."""
+
+    kind: ClassVar[str] = "run-completed"
 
 
 @dataclass(frozen=True, slots=True)

@@ -351,6 +351,7 @@ class Session:
         self._note_application_outage()
         if self.options.read_only:
             self.trials.end(now, self.problem)
+            self.trials.complete(now)
             await self.visit.close()
             return True
         if since is not None:
@@ -362,6 +363,7 @@ class Session:
         if stored is not None:
             self.trials.last_count(time.monotonic(), up_to, stored)
         self._keep(Clock(time.monotonic(), time.time()))
+        self.trials.complete(time.monotonic())
         is_removed = await run_until(self.visit.leave(COUNT_S if stored is not None else DEADLINE_S), self.hurry)
         is_removed = is_removed or await self.visit.leave(HURRIED_S)
         await self.visit.close()
@@ -463,4 +465,5 @@ def _run_started(options: MeasureOptions, about: About) -> RunStarted:
         },
         memory_bytes=os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") if PAGES else 0,
         command=options.again,
+        records_completion=True,
     )

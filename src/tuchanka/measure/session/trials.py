@@ -9,6 +9,7 @@ from tuchanka.measure.events.kinds import (
     Event,
     FaultHealed,
     FaultInjected,
+    RunCompleted,
     ServiceStable,
     TrialEnded,
     TrialStarted,
@@ -30,7 +31,8 @@ class Trials:
     """Splits the time into trials without a gap, so that each beat belongs to one: an outage ends a trial.
 
     ``fault`` is what an outage is called, empty if the user gave no name. With ``may_lose``, a lost commit fails a
-    trial only if the loss exceeds the RPO. ``number``, ``began`` and ``is_hit`` describe the current trial.
+    trial only if the loss exceeds the RPO. ``number``, ``began`` and ``is_hit`` describe the current trial;
+    it ``is_interrupted`` if the user has cut it short.
     """
 
     name: str
@@ -46,6 +48,7 @@ class Trials:
     _target: str = ""
     _called: str = WATCHED
     is_hit: bool = False
+    is_interrupted: bool = False
 
     def begin(self, t: float, target: str) -> None:
         """Begin the next trial; ``target`` is the primary."""
@@ -83,12 +86,17 @@ class Trials:
             self.keep(FaultInjected(self.began, self.number, WATCHED, self._target))
             self.stable(t)
         self.ended.append(self.number)
-        self.keep(TrialEnded(t, self.number, problem))
+        self.keep(TrialEnded(t, self.number, problem, self.is_interrupted))
 
     def last_count(self, t: float, up_to: int, ranges: list[list[int]]) -> None:
         """Note what is there in the end, for every trial."""
         for number in self.ended:
             self.keep(CommitsCounted(t, number, self.name, self._target, up_to, ranges))
+
+    def complete(self, t: float) -> None:
+        """Record that the measurement is complete, unless it was interrupted."""
+        if not self.is_interrupted:
+            self.keep(RunCompleted(t))
 
     def _start(self, fault: str) -> None:
         # Where a number is started twice, the later one counts.

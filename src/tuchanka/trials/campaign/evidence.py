@@ -130,6 +130,7 @@ async def run_started(deployment: Deployment, clusters: tuple[Cluster, ...], com
         },
         memory_bytes=os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"),
         command=command,
+        records_completion=True,
         helpers=dict.fromkeys(HELPERS, not deployment.topology.helpers.stock),
     )
 

@@ -1,14 +1,14 @@
 """Records a run's history, and reads recorded runs through their migration."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import Self
 
 from tuchanka.base.errors import InputError, TopologyError
 from tuchanka.measure.events.history import from_json, stream, to_json
-from tuchanka.measure.events.kinds import Event
-from tuchanka.migrations.history import upgrade_event
+from tuchanka.measure.events.kinds import Event, RunCompleted
+from tuchanka.migrations.history import is_complete_without_event, upgrade_event
 lazy from tuchanka.migrations.topology import stamp_topology, upgrade_recorded_topology
 lazy from tuchanka.topology.load import parse, read
 lazy from tuchanka.topology.types import Topology
@@ -32,6 +32,11 @@ def load_history(path: Path) -> list[Event]:
 def record_topology(file: Path, text: str) -> None:
     """Write the applied topology beside a history."""
     file.write_text(stamp_topology(text), encoding="utf-8")
+
+
+def has_completed(events: Sequence[Event]) -> bool:
+    """Whether a history shows that its run has used up its plan or its duration."""
+    return any(isinstance(event, RunCompleted) for event in events) or is_complete_without_event(events)
 
 
 def load_recorded_topology(file: Path) -> Topology | None:

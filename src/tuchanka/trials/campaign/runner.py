@@ -23,7 +23,7 @@ from tuchanka.manage.operations.up import bring_up
 from tuchanka.measure.analysis.objectives import Objectives
 from tuchanka.measure.analysis.verdict import Verdict, judge
 from tuchanka.measure.application.program import Application
-from tuchanka.measure.events.kinds import EvidenceKept, RolledBack
+from tuchanka.measure.events.kinds import EvidenceKept, RolledBack, RunCompleted
 from tuchanka.topology.prediction import Prediction
 from tuchanka.topology.types import Cluster, Topology
 from tuchanka.trials.campaign.evidence import keep_evidence, run_started
@@ -83,6 +83,8 @@ async def run_campaign(deployment: Deployment, todo: Todo, history: History, pro
     await together(*(campaign.work_through(cluster) for cluster in clusters))
     if campaign.given_up:
         raise campaign.given_up[0]
+    if not campaign.undone or campaign.is_time_over:
+        history.add(RunCompleted(time.monotonic()))
 
 
 class _Slots:
@@ -139,12 +141,16 @@ class _Campaign:
                     return
 
     @property
+    def is_time_over(self) -> bool:
+        """Whether the campaign has a duration, and has used it up."""
+        return self.end is not None and time.monotonic() >= self.end
+
+    @property
     def is_over(self) -> bool:
         """Whether no more trials may start: the duration or drill window is over, or a failure stops the run."""
-        late = self.end is not None and time.monotonic() >= self.end
         topology = self.deployment.topology
-        late |= not (topology.environment.is_disposable or is_in_window(topology, datetime.now(UTC)))
-        return late or (self.failed and self.todo.stop_on_failure)
+        is_closed = not (topology.environment.is_disposable or is_in_window(topology, datetime.now(UTC)))
+        return self.is_time_over or is_closed or (self.failed and self.todo.stop_on_failure)
 
     def left(self) -> str:
         """Return the estimated remaining time as text for the progress line."""
@@ -271,7 +277,7 @@ def _members(topology: Topology, name: str) -> set[tuple[str, str]]:
 def outcome(verdict: Verdict) -> str:
     """Return a trial's result for the progress line: why it failed, or its outages and time to redundancy."""
     if not verdict.recovered:
-        return f"failed: {verdict.problem}"
+        return f"{verdict.result}: {verdict.problem}"
     service = verdict.service
     application = (
         f"; application {outage_s:.1f} s"

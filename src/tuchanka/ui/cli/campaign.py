@@ -31,7 +31,7 @@ from tuchanka.measure.analysis.patience import KINDS, Kind, shares
 from tuchanka.measure.application.program import Application
 from tuchanka.measure.events.drill import DrillStarted
 from tuchanka.measure.events.history import FILE
-from tuchanka.measure.events.kinds import CampaignPlanned, Clock, Event
+from tuchanka.measure.events.kinds import CampaignPlanned, Clock, Event, RunCompleted
 from tuchanka.measure.load.config import Load
 from tuchanka.measure.transactions.work import wanted_by
 from tuchanka.topology.remarks import counted
@@ -349,12 +349,14 @@ def _carry_out(context: typer.Context, todo: Todo, folder: Path, *, plan: bool =
                     if not is_resumed:
                         history.add(to_event(time.monotonic(), todo.options, todo.trials, todo.command))
                     run(run_campaign(deployment, todo, history, progress))
+                else:
+                    history.add(RunCompleted(time.monotonic()))
             except KeyboardInterrupt as interrupt:
                 raise KeyboardInterrupt(f"'tuchanka test --resume --out {folder}' continues the run") from interrupt
             finally:
                 report = write_reports(folder, history.events, journal_rules())
     show_report(context, report, phases=True)
-    return bool(report.verdicts) and all(verdict.recovered for verdict in report.verdicts)
+    return report.result == "passed"
 
 
 async def _make(lab: Lab, clusters: tuple[Cluster, ...], progress: Progress) -> None:

@@ -162,7 +162,7 @@ def _show(told: Story) -> None:
         for line in told.waited:
             show(f"  {line}")
     if told.problems:
-        show(Text("\nWhy the trial failed", "bold red"))
+        show(Text("\nWhy the trial did not pass", "bold red"))
         for problem in told.problems:
             show(f"  {problem}")
     if told.look_at:

@@ -241,7 +241,7 @@ def _report(context: typer.Context, folder: Path, events: Sequence[Event], *, co
     except KeyboardInterrupt:
         raise KeyboardInterrupt(f"'tuchanka report {folder}' writes the report") from None
     show_report(context, report, tables=commands)
-    if not all(verdict.recovered for verdict in report.verdicts):
+    if report.result != "passed":
         raise typer.Exit(1)
 
 
@@ -262,6 +262,8 @@ async def run_session(session: Session, rounds: Rounds, about: About, work: Work
     def end() -> None:
         if session.stop.is_set():
             session.hurry.set()  # who asks again doesn't want to wait for the last count
+        elif session.options.command:  # without rounds, a signal is the regular end
+            session.trials.is_interrupted = True
         if rounds.owed and not rounds.enough.is_set():
             rounds.enough.set()
         else:

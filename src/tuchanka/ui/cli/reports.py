@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Annotated
 
 import typer
+from rich.text import Text
 
 from tuchanka.base.errors import InputError, UnknownName
 from tuchanka.cluster.contract.stack import journal_rules
@@ -19,6 +20,7 @@ from tuchanka.ui.cli.output import new_folder, show
 from tuchanka.ui.report.console import conclusions, has_phases, phases_table, results
 from tuchanka.ui.report.other_systems import OtherSystem, read
 from tuchanka.ui.report.runs import Note, Report, read_report
+from tuchanka.ui.report.wording import clean
 from tuchanka.ui.report.write import write
 from tuchanka.ui.serve.register import announce_report
 
@@ -37,6 +39,8 @@ def show_report(context: typer.Context, report: Report, *, tables: bool = True, 
     for verdict in report.verdicts if phases and len(report.verdicts) <= 5 else ():
         if has_phases(verdict):
             show(phases_table(verdict))
+    if report.incomplete:
+        show(Text(clean(report.incomplete), "bold yellow"))
     show(f"report: {report.out / 'report.html'}")
 
 
@@ -72,7 +76,7 @@ def report(
 ) -> None:
     """Write the report of recorded runs again, or merge or compare several runs.
 
-    The exit status is 1 if a trial failed.
+    The exit status is 1 if a trial did not pass, or a run is incomplete.
 
     Example: [bold]tuchanka report DIR[/]
     """
@@ -90,7 +94,7 @@ def report(
     for words in left_out:
         typer.echo(f"tuchanka: {words}", err=True)
     show_report(context, made)
-    if not all(verdict.recovered for verdict in made.verdicts):
+    if made.result != "passed":
         raise typer.Exit(1)
 
 

@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from itertools import product
 
 from tuchanka.measure.events.kinds import RunStarted
+from tuchanka.ui.report.findings import describe_found_loss
 from tuchanka.ui.report.groups import (
     ENOUGH,
     Group,
@@ -34,7 +35,7 @@ class Difference:
     ratio: float | None
     interval: Interval | None
     meaning: str
-    tone: str = ""  # "good": the second is faster, "bad": it is slower
+    tone: str = ""  # "good": the second is faster, "bad": it is slower, or commits were lost
 
 
 def differences(report: Report) -> tuple[Difference, ...]:
@@ -77,6 +78,11 @@ def _difference(key: Key, before: Group | None, after: Group | None) -> Differen
         ratio = second.median / first.median if first.median else None
     interval = difference_interval(one, two)
     meaning, tone = _meaning(first, second, interval)
+    if before and after and not (first and second):
+        meaning = "the write outage of a run is unknown"
+    for group in filter(None, (before, after)):  # no gain in speed outweighs lost commits
+        if loss := describe_found_loss(group.trials):
+            meaning, tone = f"{loss} in {group.key.run}; {meaning}", "bad"
     return Difference(key, first, second, change, ratio, interval, meaning, tone)
 
 

@@ -15,7 +15,7 @@ from tuchanka.measure.analysis.verdict import Verdict
 from tuchanka.ui.report.charts import phases
 from tuchanka.ui.report.charts.timeline import around
 from tuchanka.ui.report.compare import differences, helper_gains
-from tuchanka.ui.report.drill import drill_records, summarize_application
+from tuchanka.ui.report.drill import drill_records, notes, summarize_application
 from tuchanka.ui.report.findings import application_outcome, slowest_application
 from tuchanka.ui.report.groups import groups_of
 from tuchanka.ui.report.measured import HEAD as OUTAGES
@@ -32,7 +32,18 @@ from tuchanka.ui.report.tables import (
     loads_of_trials,
 )
 from tuchanka.ui.report.transactions import summary
-from tuchanka.ui.report.wording import NONE, away, clean, count, ratio, seconds, signed, title
+from tuchanka.ui.report.wording import (
+    NONE,
+    away,
+    choose_tone,
+    clean,
+    count,
+    describe_result,
+    ratio,
+    seconds,
+    signed,
+    title,
+)
 
 # Broken by hand, so that the table fits a terminal of ordinary width.
 COLUMNS = (
@@ -50,6 +61,7 @@ COLUMNS = (
 # More trials than this are shown by their kind: a hundred rows would be unreadable.
 FEW = 10
 WIDTH, LANE = 79, 64
+STYLES = {"good": "green", "bad": "bold red", "unknown": "yellow"}
 
 
 def results(report: Report) -> list[RenderableType]:
@@ -66,7 +78,7 @@ def results(report: Report) -> list[RenderableType]:
     if not report.compare:
         found += map(Text, summary(judged for trial in report.trials for judged in trial.recorded.transactions))
         found += drill_results(report)
-    return [*found, differences_table(report)] if report.compare else found
+    return [*found, differences_table(report), *map(Text, notes(report))] if report.compare else found
 
 
 def conclusions(report: Report) -> list[RenderableType]:
@@ -87,8 +99,8 @@ def drill_results(report: Report) -> list[RenderableType]:
         ]
         lines += [_hanging("  error: ", error) for error in application.errors]
         lines += [_hanging("  hint:  ", advice) for advice in application.advice]
-    for row in (row for record in drill_records(report) for row in record.objectives if row.met is not None):
-        verdict = Text("met", "green") if row.met else Text("MISSED", "bold red")
+    for row in (row for record in drill_records(report) for row in record.objectives if row.met):
+        verdict = Text("MISSED" if row.tone == "bad" else row.met, STYLES[row.tone])
         lines.append(Text.assemble(f"{row.name}: {row.result}; objective {row.objective}: ", verdict))
     return lines
 
@@ -127,7 +139,7 @@ def trials_table(verdicts: Sequence[Verdict]) -> RenderableType:
             str(one.subject.trial),
             Text(title(one)),
             Text(clean(one.subject.instance)),
-            Text("recovered", "green") if one.recovered else Text("failed", "bold red"),
+            Text(describe_result(one.result), STYLES[choose_tone(one.result)]),
             seconds(one.service.reaction_s),
             seconds(one.service.read_reaction_s),
             count(one.commits.acknowledged),
@@ -177,14 +189,14 @@ def habits_table(habits: Sequence[LoadRow]) -> RenderableType:
 def groups_table(report: Report) -> RenderableType:
     """Return a row per kind of trial, and below it the trials that failed."""
     writes = ("write outage\nmedian", "95 % interval", "worst", "predicted")
-    figures = ("trials", *writes, "read outage\nmedian", "lost", "failed")
+    figures = ("trials", *writes, "read outage\nmedian", "lost", "result")
     table = _make_table(f"{len(report.verdicts)} trials", ("cluster", "fault", "target"), figures)
     for one in group_rows(groups_of(report)):
         table.add_row(
             *map(Text, (one.cluster, one.fault, one.target)),
             *(one.trials, one.away, one.interval, one.worst, one.predicted, one.reads_away),
             Text(one.lost, "" if one.safe else "bold red"),
-            Text(str(one.failed), "bold red" if one.failed else "green"),
+            Text(one.result, STYLES[one.tone]),
         )
     failed = [one for one in report.verdicts if not one.recovered]
     told = [Text(f"trial {one.subject.trial}, {title(one)}: {clean(one.problem)}", "red") for one in failed]

@@ -4,17 +4,22 @@ from collections.abc import Sequence
 from statistics import median
 from typing import Any
 
+from tuchanka.measure.analysis.checks.catalogue import NO_END
 from tuchanka.measure.analysis.commits import LoadFigures
 from tuchanka.measure.analysis.verdict import Verdict
 from tuchanka.measure.events.journal import Fencing
 from tuchanka.ui.report.findings import application_outcome
 from tuchanka.ui.report.groups import may_still_be
+from tuchanka.ui.report.runs import Report
 from tuchanka.ui.report.tables import load_in_short
 from tuchanka.ui.report.wording import (
     NONE,
     Figure,
+    choose_tone,
     clean,
     count,
+    count_results,
+    describe_result,
     never,
     seconds,
     signed,
@@ -114,6 +119,8 @@ def details(verdict: Verdict) -> list[Figure]:
             "" if verdict.recording.blind_s is None else f"longest pause {seconds(verdict.recording.blind_s)}",
         )
     )
+    if not verdict.is_complete:  # the usual reasons for a missing figure presume a whole trial
+        found = [Figure(figure.name, NONE, NO_END) if figure.value == NONE else figure for figure in found]
     return [Figure(one.name, one.value, clean(one.remark), one.tone) for one in found]
 
 
@@ -204,12 +211,12 @@ def _describe_margin(verdict: Verdict) -> Figure:
 # The summary for people in a hurry: few figures.
 
 
-def key_figures(verdicts: Sequence[Verdict], totals: dict[str, Any]) -> list[Figure]:
+def key_figures(report: Report, totals: dict[str, Any]) -> list[Figure]:
     """Return what people in a hurry read below the headline. ``totals`` as in ``summary.totals``."""
+    verdicts = report.verdicts
     single = verdicts[0] if len(verdicts) == 1 else None
     lost, dual = totals["lost"], totals["dual_primary_s"]
     judged = sum(one.commits.acknowledged - one.commits.uncounted for one in verdicts)
-    failed = int(totals["failed"] or 0)
     alike = len({(one.subject.cluster, one.subject.fault, one.subject.target_role) for one in verdicts}) == 1
     return [
         _reaction(
@@ -222,25 +229,40 @@ def key_figures(verdicts: Sequence[Verdict], totals: dict[str, Any]) -> list[Fig
             "acknowledged commits lost",
             f"{NONE} of {count(judged)}" if lost is None else f"{count(int(lost))} of {count(judged)}",
             "not every trial's commits were counted" if lost is None else _no_proof(lost, len(verdicts)),
-            tone="good" if lost == 0 else "bad",
+            tone=_rate_harm(lost),
         ),
         *([_of_load(totals["load"])] if totals["load"] else []),
         Figure(
             "two primaries at once",
             never(dual),
-            "the nodes were not asked in every trial" if dual is None else "as reported by the nodes",
-            tone="good" if dual == 0 else "bad",
+            "the roles were not observed throughout" if dual is None else "as reported by the nodes",
+            tone=_rate_harm(dual),
         ),
-        Figure(
-            "recovered",
-            ("yes" if single.recovered else "no") if single else f"{len(verdicts) - failed} of {len(verdicts)}",
-            f"healthy {seconds(single.restoration.restored_s)} after the "
-            + ("fault ended, without a command" if single.restoration.unattended else "restore began")
-            if single and single.restoration.restored_s is not None
-            else "",
-            tone="bad" if failed or not verdicts else "good",
-        ),
+        _describe_result(report),
     ]
+
+
+def _rate_harm(amount: float | None) -> str:
+    """Return the tone of an amount of harm; None is an unknown amount."""
+    if amount is None:
+        return "unknown"
+    return "bad" if amount else "good"
+
+
+def _describe_result(report: Report) -> Figure:
+    """Return the result of the only trial, or how many of several have passed; an incomplete run is never good."""
+    verdicts, tone = report.verdicts, choose_tone(report.result)
+    if report.result == "incomplete":
+        return Figure("result", report.result, "; ".join(run.gap for run in report.runs if run.gap), tone)
+    if verdicts[1:]:
+        passed = sum(verdict.recovered for verdict in verdicts)
+        return Figure("passed", f"{passed} of {len(verdicts)}", count_results(verdicts), tone)
+    restoration, remark = verdicts[0].restoration, ""
+    if restoration.restored_s is not None:
+        since = "fault ended, without a command" if restoration.unattended else "restore began"
+        remark = f"healthy {seconds(restoration.restored_s)} after the {since}"
+    word, _, rest = describe_result(verdicts[0].result).partition(" ")
+    return Figure(rest or "result", word, remark, tone)
 
 
 def _of_reads(verdict: Verdict) -> str:
@@ -254,7 +276,7 @@ def _of_load(load: dict[str, int | None]) -> Figure:
     lost = load["lost"]
     remark = "the commits were not counted in every trial" if lost is None else ""
     value = f"{count(lost)} of {count(load['acknowledged'])}"
-    return Figure("acknowledged commits of the load lost", value, remark, tone="good" if lost == 0 else "bad")
+    return Figure("acknowledged commits of the load lost", value, remark, _rate_harm(lost))
 
 
 def _no_proof(lost: float, trials: int) -> str:
@@ -268,7 +290,7 @@ def _reaction(name: str, values: Sequence[float | None], remark: str, *, alike: 
     """Return the median of what is alike; of trials of different kinds only the longest says something."""
     known = [value for value in values if value is not None]
     if not known:
-        return Figure(name, NONE, remark or f"no {name}")
+        return Figure(name, NONE, remark or f"no {name} was measured")
     if len(values) == 1:
         return Figure(name, seconds(known[0]), remark)
     if alike:

@@ -2,9 +2,10 @@
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from typing import Literal
 
 from tuchanka.measure.analysis import advice
-from tuchanka.measure.analysis.checks.drill import HANGS, LAG, SESSIONS, describe_rpo
+from tuchanka.measure.analysis.checks.drill import HANGS, LAG, RPO, RTO, SESSIONS, describe_rpo
 from tuchanka.measure.analysis.objectives import Objectives
 from tuchanka.measure.application.attempts import EXITED
 from tuchanka.measure.session.trials import WATCHED
@@ -14,21 +15,27 @@ from tuchanka.ui.report.wording import again, clean, count, seconds, utc
 
 OBJECTIVES_HEAD = ("measure", "objective", "result", "met")
 MOST_STEPS = 40
+Met = Literal["met", "missed", "not checked", ""]
 
 
 @dataclass(frozen=True, slots=True)
 class ObjectiveRow:
-    """The RTO or the RPO, and the worst result of all trials; ``met`` is None without an objective."""
+    """The RTO or the RPO, and the worst result of all trials; ``met`` is empty without an objective."""
 
     name: str
     objective: str
     result: str
-    met: bool | None
+    met: Met
+
+    @property
+    def tone(self) -> str:
+        """The class of the colour of ``met``."""
+        return {"met": "good", "missed": "bad"}.get(self.met, "unknown")
 
     @property
     def cells(self) -> tuple[str, str, str, str]:
         """The row below ``OBJECTIVES_HEAD``."""
-        return self.name, self.objective, self.result, {True: "yes", False: "NO", None: ""}[self.met]
+        return self.name, self.objective, self.result, {"met": "yes", "missed": "NO"}.get(self.met, self.met)
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +52,7 @@ class ApplicationSummary:
 class DrillRecord:
     """One run: ``facts`` say who ran it where and when, ``steps`` when each fault was injected and healed."""
 
+    title: str
     facts: tuple[tuple[str, str], ...]
     command: str
     objectives: tuple[ObjectiveRow, ...]
@@ -57,10 +65,16 @@ def drill_records(report: Report) -> list[DrillRecord]:
 
 
 def notes(report: Report) -> list[str]:
-    """Return what the runs say about their own meaning."""
-    drills = (trial.recorded.drill for trial in report.trials)
-    caveats = [caveat for trial in report.trials for caveat in list_caveats(trial)]
-    return list(dict.fromkeys(map(clean, [*(drill.note for drill in drills if drill and drill.note), *caveats])))
+    """Return what the runs say about their own meaning; a note that is not true of every run names its runs."""
+    runs_by_note: dict[str, dict[str, None]] = {}
+    for trial in report.trials:
+        drill = trial.recorded.drill
+        for note in filter(None, (drill.note if drill else "", *list_caveats(trial))):
+            runs_by_note.setdefault(note, {})[trial.run] = None
+    return [
+        clean(note if len(names) == len(report.runs) else f"{', '.join(names)}: {note}")
+        for note, names in runs_by_note.items()
+    ]
 
 
 def list_caveats(trial: ReportedTrial) -> Iterator[str]:
@@ -121,9 +135,8 @@ def summarize_application(trials: Sequence[ReportedTrial]) -> ApplicationSummary
     if trial is None or (figures := trial.verdict.application) is None:
         return None
     errors = tuple(map(clean, figures.errors))
-    return ApplicationSummary(
-        compare_with_database(trial.verdict), figures.recovered, errors, tuple(list_advice(trial))
-    )
+    line = compare_with_database(trial.verdict) + (f" (in {clean(trial.run)})" if trial.run else "")
+    return ApplicationSummary(line, figures.recovered, errors, tuple(list_advice(trial)))
 
 
 def _record(run: Run) -> DrillRecord:
@@ -133,12 +146,13 @@ def _record(run: Run) -> DrillRecord:
     facts = (
         ("Run by", clean(", ".join(dict.fromkeys(f"{drill.user} on {drill.host}" for drill in drills)))),
         ("Started", f"{utc(run, drills[0].t, with_date=True)} UTC"),
-        ("Ended", f"{utc(run, max(ends), with_date=True)} UTC" if ends else "unknown"),
+        ("Ended", f"{utc(run, max(ends), with_date=True)} UTC" if len(ends) == len(records) else "unknown"),
     )
     steps = [(utc(run, t), clean(what)) for t, what in sorted(_steps(run))]
     if len(steps) > MOST_STEPS:
         steps[MOST_STEPS:] = [("", f"{count(len(steps) - MOST_STEPS)} more steps are in history.jsonl")]
-    return DrillRecord(facts, again(run), _objective_rows(run, Objectives.of(drills[-1])), tuple(steps))
+    title = clean(f"Record of the drill {run.name}".rstrip())
+    return DrillRecord(title, facts, again(run), _objective_rows(run, Objectives.of(drills[-1])), tuple(steps))
 
 
 def _steps(run: Run) -> Iterator[tuple[float, str]]:
@@ -151,21 +165,33 @@ def _steps(run: Run) -> Iterator[tuple[float, str]]:
 
 
 def _objective_rows(run: Run, objectives: Objectives) -> tuple[ObjectiveRow, ...]:
+    """Return the RTO and the RPO, each with the worst result of the run's trials."""
     results = [trial.verdict.recovery for trial in run.trials]
-    ended = [result.outage_s for result in results if result.outage_s is not None]
-    outage_s = max(ended) if len(ended) == len(results) else None
-    outage = "an outage did not end" if outage_s is None else seconds(outage_s) if outage_s else "no outage"
-    rto = ObjectiveRow("RTO (longest outage)", "none", outage, None)
-    if objectives.max_outage_s is not None:
-        rto = ObjectiveRow(rto.name, f"{objectives.max_outage_s:g} s", outage, objectives.allows_outage(outage_s))
-    losses = [(result.lost, result.lost_s or 0.0) for result in results if result.lost is not None]
-    loss, met = "unknown", False
-    if len(losses) == len(results):
-        lost, lost_s = max(losses)
-        loss = f"{count(lost)} commit{'' if lost == 1 else 's'}, {seconds(lost_s)}" if lost else "nothing lost"
-        met = all(objectives.allows_loss(*pair) for pair in losses)
+    if any(trial.verdict.is_complete and trial.verdict.recovery.outage_s is None for trial in run.trials):
+        outage = "an outage did not end"
+    elif any(result.outage_s is None for result in results):
+        outage = "unknown"
+    else:
+        outage_s = max(result.outage_s or 0.0 for result in results)
+        outage = seconds(outage_s) if outage_s else "no outage"
+    lost, lost_s = max((result.lost or 0, result.lost_s or 0.0) for result in results)
+    loss = f"{count(lost)} commit{'' if lost == 1 else 's'}, {seconds(lost_s)}" if lost else "nothing lost"
+    if any(result.lost is None for result in results):
+        loss = f"at least {loss}" if lost else "unknown"
     whose = " of the heartbeat" if any(trial.recorded.connections for trial in run.trials) else ""
-    rpo = ObjectiveRow(f"RPO (greatest loss{whose})", "none", loss, None)
-    if objectives.limits_loss:
-        rpo = ObjectiveRow(rpo.name, describe_rpo(objectives), loss, met)
-    return rto, rpo
+    rto = "none" if objectives.max_outage_s is None else f"{objectives.max_outage_s:g} s"
+    rpo = describe_rpo(objectives) if objectives.limits_loss else "none"
+    return (
+        ObjectiveRow("RTO (longest outage)", rto, outage, _judge_objective(run, RTO)),
+        ObjectiveRow(f"RPO (greatest loss{whose})", rpo, loss, _judge_objective(run, RPO)),
+    )
+
+
+def _judge_objective(run: Run, name: str) -> Met:
+    """Sum up a run's checks of an objective; only a complete run can meet it. Empty if there are no such checks."""
+    outcomes = {check.outcome for trial in run.trials for check in trial.verdict.checks if check.name == name}
+    if not outcomes:
+        return ""
+    if "violated" in outcomes:
+        return "missed"
+    return "not checked" if run.gap or "not checked" in outcomes else "met"

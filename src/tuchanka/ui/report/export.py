@@ -1,7 +1,6 @@
 """Trials for other programs: traces, metrics, and test cases for CI systems. Pure."""
 
 import hashlib
-import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -50,6 +49,7 @@ def spans(trial: ReportedTrial) -> tuple[Span, ...]:
             "fault": verdict.subject.fault,
             "target": verdict.subject.target,
             "recovered": verdict.recovered,
+            "result": verdict.result,
             **{name: value for name, value in figures.items() if value is not None},
         },
         {point: since + t for point, t in verdict.anatomy.points.items() if t is not None},
@@ -197,21 +197,19 @@ class Metric:
     unit: str = ""
 
 
-def _writes_away(verdict: Verdict) -> float | None:
-    if verdict.service.reaction_s is None:
-        return math.inf if verdict.service.outages else 0.0
-    return verdict.service.reaction_s
-
-
-def _reads_away(verdict: Verdict) -> float | None:
-    if verdict.service.reads_lost:
-        return math.inf
-    return verdict.service.read_reaction_s or (0.0 if verdict.service.read_reactions else None)
-
-
 METRICS = (
-    Metric("writes_away_seconds", "Write downtime; +Inf if writes never came back.", _writes_away, "seconds"),
-    Metric("reads_away_seconds", "Downtime of fresh reads through the standby VIPs.", _reads_away, "seconds"),
+    Metric(
+        "writes_away_seconds",
+        "Write downtime; +Inf if writes never came back.",
+        lambda verdict: verdict.write_outage_s,
+        "seconds",
+    ),
+    Metric(
+        "reads_away_seconds",
+        "Downtime of fresh reads through the standby VIPs.",
+        lambda verdict: verdict.read_outage_s,
+        "seconds",
+    ),
     Metric("commits_acknowledged", "Commits that were acknowledged.", lambda one: one.commits.acknowledged),
     Metric("commits_lost", "Acknowledged commits that were lost.", lambda one: one.commits.lost),
     Metric(
@@ -270,6 +268,11 @@ class _Trials(Collector):
         self.report = report
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
+        family = GaugeMetricFamily("tuchanka_run_incomplete", "1 if the run is incomplete.", labels=["run"])
+        for run in self.report.runs:
+            began = run.trials[0].recorded.started.t + run.wall_offset_s if run.trials else None
+            family.add_metric([run.name], bool(run.gap), timestamp=began)
+        yield family
         loaded = any(one.load for one in self.report.verdicts)
         for metric in (*METRICS, *(LOAD_METRICS if loaded else ())):
             family = GaugeMetricFamily(f"tuchanka_trial_{metric.name}", metric.help, labels=LABELS, unit=metric.unit)
@@ -286,13 +289,15 @@ class _Trials(Collector):
 # ``junit.xml``: a test case per trial, as CI systems read it.
 
 
-def render_junit(verdicts: Sequence[Verdict], *, suite: str = "tuchanka") -> str:
-    """Return the verdicts as JUnit XML; a trial that isn't recovered is a failure with its problems."""
-    failed = sum(1 for one in verdicts if not one.recovered)
-    root = ElementTree.Element("testsuites", tests=str(len(verdicts)), failures=str(failed), errors="0")
-    inside = ElementTree.SubElement(
-        root, "testsuite", name=clean(suite), tests=str(len(verdicts)), failures=str(failed), errors="0"
-    )
+def render_junit(verdicts: Sequence[Verdict], suite: str = "tuchanka", incomplete: str = "") -> str:
+    """Return JUnit XML with a failure for each trial that did not pass, and an error for what is ``incomplete``."""
+    errors, failures = int(bool(incomplete)), sum(not verdict.recovered for verdict in verdicts)
+    counts = {"tests": str(len(verdicts) + errors), "failures": str(failures), "errors": str(errors)}
+    root = ElementTree.Element("testsuites", counts)
+    inside = ElementTree.SubElement(root, "testsuite", {"name": clean(suite)} | counts)
+    if incomplete:
+        case = ElementTree.SubElement(inside, "testcase", classname=clean(suite), name="the run is complete")
+        ElementTree.SubElement(case, "error", message=clean(incomplete), type="incomplete")
     for verdict in verdicts:
         case = ElementTree.SubElement(
             inside,
@@ -303,7 +308,7 @@ def render_junit(verdicts: Sequence[Verdict], *, suite: str = "tuchanka") -> str
             time=f"{verdict.service.reaction_s or 0:.3f}",
         )
         if not verdict.recovered:
-            failure = ElementTree.SubElement(case, "failure", message=clean(verdict.problem))
+            failure = ElementTree.SubElement(case, "failure", message=clean(verdict.problem), type=verdict.result)
             failure.text = clean("\n".join(verdict.problems))
         out = ElementTree.SubElement(case, "system-out")
         told = [(one.name, one.value, one.remark) for one in details(verdict)]

@@ -2,7 +2,7 @@
 
 import math
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from textwrap import shorten
 
 from tuchanka.measure.analysis.checks import CheckResult
@@ -16,6 +16,17 @@ ALWAYS_STATED = {"writes", "commits", APPLICATION}
 OF_SERVICE = {"reads", "redundancy", "healthy", "unhindered", "alarms", "told"}
 """The checks whose violation harms no data."""
 LONGEST = 90
+
+
+def count_lost(verdicts: Iterable[Verdict]) -> list[int | None]:
+    """Return the lost commits of each trial's heartbeat and load; None for those that weren't counted."""
+    return [counts.lost for verdict in verdicts for counts in (verdict.commits, verdict.load) if counts]
+
+
+def describe_found_loss(trials: Sequence[ReportedTrial]) -> str:
+    """Return how many commits are known to be lost, although other trials' loss may be unknown; empty for none."""
+    lost = sum(filter(None, count_lost(trial.verdict for trial in trials)))
+    return describe_loss(lost) if lost else ""
 
 
 def worst_finding(trials: Sequence[ReportedTrial]) -> str:
@@ -32,12 +43,10 @@ def worst_finding(trials: Sequence[ReportedTrial]) -> str:
 def _rank(trial: ReportedTrial) -> Iterator[tuple[int, str]]:
     """Yield each problem of a trial with its rank: harm, an aborted trial, an objective, the service, a gap."""
     ended = trial.recorded.ended
-    if ended is None or ended.interrupted:
-        yield 2, "a trial was interrupted"
-    elif ended.problem:
+    if ended and ended.problem and not ended.interrupted:
         yield 2, ended.problem
     for check in trial.verdict.checks:
-        if check.outcome == "kept" or check.name in ALWAYS_STATED:
+        if not check.is_problem or check.name in ALWAYS_STATED:
             continue
         if is_consequence(trial, check):
             continue

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import cache
 from statistics import median, quantiles
 
-from tuchanka.measure.analysis.verdict import AnatomySum, sum_phases
+from tuchanka.measure.analysis.verdict import AnatomySum, Verdict, sum_phases
 from tuchanka.ui.report.other_systems import OtherFigure
 from tuchanka.ui.report.runs import Report, ReportedTrial
 
@@ -156,6 +156,11 @@ class Group:
     anatomy: AnatomySum
 
     @property
+    def verdicts(self) -> tuple[Verdict, ...]:
+        """The verdict on each trial."""
+        return tuple(trial.verdict for trial in self.trials)
+
+    @property
     def predicted_s(self) -> float | None:
         """The reaction that was predicted."""
         return self.anatomy.whole.predicted_s
@@ -190,8 +195,8 @@ def _group(key: Key, trials: list[ReportedTrial]) -> Group:
     verdicts = [trial.verdict for trial in trials]
     lost = [one.commits.lost for one in verdicts]
     known = [one for one in lost if one is not None]
-    writes = tuple(value for value in map(write_reaction, trials) if value is not None)
-    reads = tuple(value for value in map(read_reaction, trials) if value is not None)
+    writes = tuple(verdict.write_outage_s for verdict in verdicts if verdict.write_outage_s is not None)
+    reads = tuple(verdict.read_outage_s for verdict in verdicts if verdict.read_outage_s is not None)
     return Group(
         key=key,
         trials=tuple(trials),
@@ -204,25 +209,3 @@ def _group(key: Key, trials: list[ReportedTrial]) -> Group:
         failed=sum(1 for one in verdicts if not one.recovered),
         anatomy=sum_phases(verdicts)[0],
     )
-
-
-def write_reaction(trial: ReportedTrial) -> float | None:
-    """Return how long writes were away: 0 if never, infinite if they didn't come back.
-
-    None where nothing was injected.
-    """
-    if trial.recorded.injected is None:
-        return None
-    if trial.verdict.service.reaction_s is not None:
-        return trial.verdict.service.reaction_s
-    return math.inf if trial.verdict.service.outages else 0.0
-
-
-def read_reaction(trial: ReportedTrial) -> float | None:
-    """Return how long fresh reads were away, as ``write_reaction`` does; None, too, if nothing was read."""
-    verdict = trial.verdict
-    if trial.recorded.injected is None or not verdict.service.read_reactions:
-        return None
-    if verdict.service.read_reaction_s is not None:
-        return verdict.service.read_reaction_s
-    return math.inf if verdict.service.reads_lost else 0.0

@@ -23,7 +23,14 @@ from tuchanka.ui.report.charts.timeline import definitions, overview, timeline
 from tuchanka.ui.report.compare import Difference, differences, helper_gains
 from tuchanka.ui.report.details import details, key_figures
 from tuchanka.ui.report.drill import OBJECTIVES_HEAD, drill_records, notes, summarize_application
-from tuchanka.ui.report.findings import describe_application, describe_loss, slowest_application, worst_finding
+from tuchanka.ui.report.findings import (
+    count_lost,
+    describe_application,
+    describe_found_loss,
+    describe_loss,
+    slowest_application,
+    worst_finding,
+)
 from tuchanka.ui.report.groups import Group, figures_elsewhere, groups_of
 from tuchanka.ui.report.measured import HEAD, MEANS, is_measured, measured
 from tuchanka.ui.report.nodes import NODES_HEAD
@@ -44,7 +51,7 @@ from tuchanka.ui.report.tables import (
     tally,
 )
 from tuchanka.ui.report.transactions import Transactions, transactions
-from tuchanka.ui.report.wording import Figure, clean, seconds, title
+from tuchanka.ui.report.wording import Figure, clean, count_results, seconds, title
 from tuchanka.ui.svg import element
 
 # So few trials are read one after the other: they lie open.
@@ -127,7 +134,7 @@ def render_html(report: Report) -> str:
         "report.html.j2",
         report=report,
         headline=headline(report),
-        key_figures=[] if report.compare or not verdicts else key_figures(verdicts, totals(verdicts)),
+        key_figures=[] if report.compare or not verdicts else key_figures(report, totals(verdicts)),
         single=single,
         chart=single and outage_chart(single.recorded, single.verdict),
         groups=groups,
@@ -192,45 +199,59 @@ def _labelled(table: re.Match[str]) -> str:
 
 
 def headline(report: Report) -> str:
-    """Return the outcome in one sentence."""
+    """Return the outcome in one sentence, which begins with what is incomplete."""
+    outcome = _summarize_comparison(report) if report.compare else _summarize_trials(report)
+    return clean("; ".join(filter(None, (report.incomplete, outcome))))
+
+
+def _summarize_comparison(report: Report) -> str:
+    """Return each run's lost commits, then each run's worst finding, and then what was compared."""
+    findings = [
+        f"{finding} in {run.name}"
+        for describe in (describe_found_loss, worst_finding)
+        for run in report.runs
+        if (finding := describe(run.trials))
+    ]
+    names = " and ".join(run.name for run in report.runs)
+    compared = ", ".join(filter(None, (f"{len(report.trials)} trials compared", count_results(report.verdicts))))
+    return "; ".join([*findings, f"{names}: {compared}"])
+
+
+def _summarize_trials(report: Report) -> str:
+    """Return the worst finding, the write outage, the application's fate, and the loss."""
     verdicts = report.verdicts
     if not verdicts:
-        return "No trial was recorded"
-    failed = sum(1 for one in verdicts if not one.recovered)
-    if report.compare:
-        names = " and ".join(run.name for run in report.runs)
-        return clean(f"{names}: {len(verdicts)} trials compared")
+        return "no trial was recorded"
     finding, slowest = worst_finding(report.trials), slowest_application(report.trials)
     application = describe_application(slowest.verdict) if slowest else ""
+    is_counted = None not in count_lost(verdicts)
+    loss = describe_found_loss(report.trials) or ("" if is_counted else describe_loss(None))
     if len(verdicts) > 1:
-        outcome = f"{len(verdicts)} trials, {'each recovered' if not failed else f'{failed} not recovered'}"
-        return f"{outcome}: {'; '.join(filter(None, (finding, _worst(verdicts), application)))}"
-    verdict = verdicts[0]
-    if verdict.service.reaction_s is not None:
-        outcome = f"{verdict.subject.instance} took no writes for {seconds(verdict.service.reaction_s)} after"
-    elif verdict.service.outages:
-        outcome = f"{verdict.subject.instance} took no more writes after"
+        worst = f"{_describe_longest_outage(verdicts)}, {loss or describe_loss(0)}"
+        outcome = f"{len(verdicts)} trials, {count_results(verdicts) or 'each recovered'}"
+        return f"{outcome}: {'; '.join(filter(None, (finding, worst, application)))}"
+    subject, outage_s = verdicts[0].subject, verdicts[0].write_outage_s
+    if outage_s is None:
+        outcome = f"the write outage of {subject.instance} is unknown for"
+    elif outage_s == math.inf:
+        outcome = f"{subject.instance} took no more writes after"
+    elif outage_s:
+        outcome = f"{subject.instance} took no writes for {seconds(outage_s)} after"
     else:
-        outcome = f"{verdict.subject.instance} kept taking writes through"
-    outcome += f" the {verdict.subject.fault} of {verdict.subject.target}, its {verdict.subject.target_role}"
-    lost = _count_lost(verdicts)
-    return clean("; ".join(filter(None, (finding, outcome, application, "" if lost == 0 else describe_loss(lost)))))
+        outcome = f"{subject.instance} kept taking writes through"
+    outcome += f" the {subject.fault} of {subject.target}, its {subject.target_role}"
+    return "; ".join(filter(None, (finding, outcome, application, loss)))
 
 
-def _worst(verdicts: Sequence[Verdict]) -> str:
-    """Return what clients met at worst, for people who read no further."""
-    if any(one.service.outages and one.service.reaction_s is None for one in verdicts):
-        writes = "writes did not always come back"
-    else:
-        longest = max((one.service.reaction_s or 0.0 for one in verdicts), default=0.0)
-        writes = f"write outage {seconds(longest)} at most" if longest else "no write outage"
-    return f"{writes}, {describe_loss(_count_lost(verdicts))}"
-
-
-def _count_lost(verdicts: Sequence[Verdict]) -> int | None:
-    """Return the lost commits of the heartbeat and the load; None if some weren't counted."""
-    lost = [one.commits.lost for one in verdicts] + [one.load.lost for one in verdicts if one.load]
-    return None if None in lost else sum(filter(None, lost))
+def _describe_longest_outage(verdicts: Sequence[Verdict]) -> str:
+    """Return the longest write outage of several trials; it is an upper limit only if all were measured."""
+    outages = [verdict.write_outage_s for verdict in verdicts]
+    longest = max(filter(None, outages), default=0.0)
+    if longest == math.inf:
+        return "writes did not always come back"
+    if None in outages:
+        return "not every write outage was measured"
+    return f"write outage {seconds(longest)} at most" if longest else "no write outage"
 
 
 def _cluster(report: Report, name: str, groups: list[Group]) -> _Cluster:

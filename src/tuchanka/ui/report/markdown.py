@@ -62,7 +62,9 @@ def render_markdown(report: Report) -> str:
         _row(row) + [str(figure or "") for figure in figures_elsewhere(report, group)]
         for row, group in zip(group_rows(groups), groups, strict=True)
     ]
-    parts = [f"# {escape_text(when(report))}", "", *_ground(report), "", *format_table(head, rows)]
+    parts = [f"# {escape_text(when(report))}", ""]
+    parts += [f"{escape_text(note)}\n" for note in (report.incomplete, *notes(report)) if note]
+    parts += [*_ground(report), "", *format_table(head, rows)]
     parts += ["", NOTE]
     parts += [
         line
@@ -106,7 +108,7 @@ def render_markdown(report: Report) -> str:
         parts += ["", "## Habits of the load", "", *format_table(HABITS_HEAD, rows)]
     failed = [one for one in report.verdicts if not one.recovered]
     if failed:
-        parts += ["", "## Failed trials", ""]
+        parts += ["", "## Trials that did not pass", ""]
         parts += [f"- {one.subject.trial}: {escape_text(title(one))}: {escape_text(one.problem)}" for one in failed]
     return "\n".join([*parts, *_drill(report)]) + "\n"
 
@@ -133,12 +135,18 @@ def _drill(report: Report) -> list[str]:
     """Return the sections on the application and on the objectives."""
     parts = []
     if application := summarize_application(report.trials):
-        parts += ["", "## The application", "", f"{application.line.capitalize()}.", ""]
+        parts += [
+            "",
+            "## The application",
+            "",
+            f"{escape_text(application.line[0].upper() + application.line[1:])}.",
+            "",
+        ]
         parts += [f"- Error: {escape_text(error)}" for error in application.errors]
         parts += [f"- What helps: {escape_text(advice)}" for advice in application.advice]
     for record in drill_records(report):
         rows = [list(row.cells) for row in record.objectives]
-        parts += ["", "## Record of the drill", "", *format_table(OBJECTIVES_HEAD, rows), ""]
+        parts += ["", f"## {escape_text(record.title)}", "", *format_table(OBJECTIVES_HEAD, rows), ""]
         parts += [f"- {name}: {escape_text(value)}" for name, value in (*record.facts, ("Command", record.command))]
         parts += [f"- {time} {escape_text(what)}" for time, what in record.steps]
     return parts
@@ -152,7 +160,7 @@ def _row(one: GroupRow) -> list[str]:
     return [
         *map(escape_text, (one.cluster, one.fault, one.target)),
         *(one.trials, one.away, one.interval, one.middle, one.worst, one.predicted, one.reads_away, one.lost_of),
-        "recovered" if not one.failed else f"**{one.failed} failed**",
+        one.result if one.tone == "good" else f"**{one.result}**",
     ]
 
 

@@ -81,7 +81,7 @@ def measured(report: Report) -> Measured:
         aways,
         (
             ("acknowledged", count(sum(counts.acknowledged for counts in commits))),
-            ("lost", "unknown: no primary could be queried" if lost is None else count(lost)),
+            ("lost", "unknown" if lost is None else count(lost)),
             ("unclear", count(sum(counts.indeterminate for counts in commits))),
             ("refused", count(sum(counts.refused for counts in commits))),
         )
@@ -108,15 +108,16 @@ def _headline(report: Report, aways: Sequence[Away], loss: str) -> str:
         summary += f" of {seconds(lengths[0])}"
     elif lengths:
         summary += f", {seconds(sum(lengths))} in all, the longest {seconds(max(lengths))}"
-    summary += ", one isn't over" if len(lengths) < len(aways) else ""
+    summary += ", one without a recorded end" if len(lengths) < len(aways) else ""
     if slowest := slowest_application(report.trials):
         alone = len(aways) == 1 and slowest.verdict.recovery.database_s != 0
         summary = (
             compare_with_database(slowest.verdict) if alone else f"{summary}; {describe_application(slowest.verdict)}"
         )
-    sentence = "; ".join(filter(None, (worst_finding(report.trials), summary, loss)))
-    if all(trial.recorded.drill and trial.recorded.drill.is_simulated for trial in report.trials):
-        return f"{'PASS' if all(verdict.recovered for verdict in report.verdicts) else 'FAIL'}: {sentence}"
+    sentence = clean("; ".join(filter(None, (report.incomplete, worst_finding(report.trials), summary, loss))))
+    is_simulated = all(trial.recorded.drill and trial.recorded.drill.is_simulated for trial in report.trials)
+    if is_simulated and report.result != "incomplete":
+        return f"{'PASS' if report.result == 'passed' else 'FAIL'}: {sentence}"
     return sentence[0].upper() + sentence[1:]
 
 
@@ -151,7 +152,7 @@ def _outage_row(run: Run, trial: ReportedTrial, outage: Outage, loss: Loss | Non
     cells = (
         f"{utc(run, outage.began)}{NONE}{'' if outage.over is None else utc(run, outage.over)}",
         subject.fault,
-        "not over" if length is None else seconds(length),
+        "no end recorded" if length is None else seconds(length),
         seconds(refused),
         seconds(max(0.0, waited)),
         "?" if loss is None else count(loss.commits),

@@ -6,14 +6,17 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
+from tuchanka.base.durations import format_duration
 from tuchanka.base.errors import InputError
+from tuchanka.measure.analysis.checks.catalogue import NO_END
 from tuchanka.measure.analysis.trial_record import TrialRecord, trial_records
-from tuchanka.measure.analysis.verdict import Verdict, judge_trial
+from tuchanka.measure.analysis.verdict import RESULTS, Verdict, judge_trial
 from tuchanka.measure.events.history import FILE
-from tuchanka.measure.events.kinds import Clock, Event, RunStarted, TrialStarted
+from tuchanka.measure.events.kinds import CampaignPlanned, Clock, Event, RunStarted, TrialStarted
 from tuchanka.node.events.rules import EventRule
+from tuchanka.topology.remarks import counted
 from tuchanka.topology.types import Topology
-from tuchanka.trials.campaign.history import load_recorded_topology, stream_history
+from tuchanka.trials.campaign.history import has_completed, load_recorded_topology, stream_history
 from tuchanka.ui.report.other_systems import OtherSystem
 
 TOPOLOGY, EVIDENCE = "topology.toml", "evidence"
@@ -39,7 +42,8 @@ class ReportedTrial:
 class Run:
     """One measured run. ``began`` is when, in words; ``topology`` None where it isn't beside the history.
 
-    ``wall_offset_s`` added to a monotonic time gives seconds since 1970.
+    ``wall_offset_s`` added to a monotonic time gives seconds since 1970. ``gap`` says how far an incomplete run came;
+    it is empty for a complete run.
     """
 
     name: str
@@ -48,6 +52,7 @@ class Run:
     topology: Topology | None
     trials: tuple[ReportedTrial, ...]
     wall_offset_s: float = 0.0
+    gap: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +81,19 @@ class Report:
     def verdicts(self) -> tuple[Verdict, ...]:
         """The verdict on each trial."""
         return tuple(trial.verdict for trial in self.trials)
+
+    @property
+    def incomplete(self) -> str:
+        """Which runs are incomplete and how far they came, as every output says it; empty if all are complete."""
+        return "; ".join(f"{run.name or 'the run'} is incomplete ({run.gap})" for run in self.runs if run.gap)
+
+    @property
+    def result(self) -> str:
+        """The worst result of a trial or run; "passed" only if every run is complete, and every trial has passed."""
+        results = [verdict.result for verdict in self.verdicts if not verdict.recovered]
+        if self.incomplete or not self.trials:
+            results.append("incomplete")
+        return max(results, key=RESULTS.index, default="passed")
 
 
 def read_report(
@@ -149,7 +167,21 @@ def run_of(
         topology=load_recorded_topology(folder / TOPOLOGY),
         trials=tuple(trials),
         wall_offset_s=next((event.wall - event.t for event in history if isinstance(event, Clock)), 0.0),
+        gap=_describe_gap(history, records),
     )
+
+
+def _describe_gap(events: Sequence[Event], trials: Sequence[TrialRecord]) -> str:
+    """Return how far a run came that did not do all it was to do, or whose history is cut; else an empty string."""
+    done = sum(trial.is_complete for trial in trials)
+    if has_completed(events) and done == len(trials):
+        return ""
+    plan = next((event for event in events if isinstance(event, CampaignPlanned)), None)
+    if plan and plan.duration_s and not plan.rounds:
+        return f"{counted(done, 'trial')} of a campaign of {format_duration(plan.duration_s)}"
+    if plan and done < len(plan.trials):
+        return f"{done} of {counted(len(plan.trials), 'trial')}"
+    return "interrupted" if trials and trials[-1].ended and trials[-1].ended.interrupted else NO_END
 
 
 def _names(folders: Sequence[Path]) -> list[str]:

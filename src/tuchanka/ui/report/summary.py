@@ -48,6 +48,7 @@ def _trial(verdict: Verdict) -> dict[str, Any]:
         "outage_s": verdict.recovery.outage_s,
         "lost_s": verdict.recovery.lost_s,
         "recovered": verdict.recovered,
+        "result": verdict.result,
         "predicted_s": verdict.predicted_s,
         "predicted": verdict.predicted,
         "phases": anatomy.seconds,
@@ -137,7 +138,7 @@ def _rounded(value: Any) -> Any:
 
 def summary(report: Report) -> dict[str, Any]:
     """Return the summary, ready for JSON: the trials and totals, and what many trials show together."""
-    told = summarise(report.verdicts)
+    told: dict[str, Any] = {"result": report.result, "incomplete": report.incomplete} | summarise(report.verdicts)
     for values, trial in zip(told["trials"], report.trials, strict=True):
         if trial.run:
             values |= {"run": trial.run, "trial_of_run": trial.own}

@@ -14,8 +14,10 @@ from tuchanka.ui.report.groups import Group, Key
 from tuchanka.ui.report.wording import (
     NONE,
     away,
+    choose_tone,
     clean,
     count,
+    count_results,
     interval,
     latency,
     loss,
@@ -45,7 +47,8 @@ class GroupRow:
     lost: str
     lost_of: str
     safe: bool
-    failed: int
+    result: str
+    tone: str
 
 
 def group_rows(groups: Iterable[Group]) -> list[GroupRow]:
@@ -71,7 +74,8 @@ def _group_row(one: Group) -> GroupRow:
         lost=count(one.lost),
         lost_of=loss(one.lost, one.judged),
         safe=one.lost == 0,
-        failed=one.failed,
+        result=count_results(one.verdicts) or "recovered",
+        tone=choose_tone(*(verdict.result for verdict in one.verdicts)),
     )
 
 

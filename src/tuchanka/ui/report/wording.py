@@ -2,10 +2,13 @@
 
 import math
 import re
+from collections import Counter
+from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from tuchanka.measure.analysis.verdict import Verdict
+from tuchanka.measure.analysis.checks.catalogue import NO_END
+from tuchanka.measure.analysis.verdict import Result, Verdict
 from tuchanka.ui.report.groups import Spread
 from tuchanka.ui.report.runs import Report, Run
 
@@ -19,7 +22,7 @@ class Figure:
     name: str
     value: str
     remark: str = ""
-    tone: str = ""  # "good", "bad", or nothing
+    tone: str = ""  # "good", "bad", "unknown", or nothing
 
 
 def seconds(value: float | None) -> str:
@@ -109,6 +112,24 @@ def loss(lost: int | None, judged: int) -> str:
     return f"{count(lost)} of {count(judged)}" if lost is not None else f"unknown, of {count(judged)}"
 
 
+def describe_result(result: Result) -> str:
+    """Return a trial's result as people read it."""
+    return "recovered but missed an objective" if result == "objective missed" else result
+
+
+def count_results(verdicts: Iterable[Verdict]) -> str:
+    """Return the trials that did not pass, such as "1 failed, 2 incomplete"; empty if all have passed."""
+    results = Counter(verdict.result for verdict in verdicts if not verdict.recovered)
+    return ", ".join(f"{number} {describe_result(result)}" for result, number in results.items())
+
+
+def choose_tone(*results: str) -> str:
+    """Return the class of the colour for some results: "bad" for an observed failure, else "unknown" or "good"."""
+    if {"failed", "objective missed"}.intersection(results):
+        return "bad"
+    return "unknown" if {"incomplete", "inconclusive"}.intersection(results) else "good"
+
+
 # Text that any document may hold.
 
 # What neither XML nor HTML may hold; it can come in with a server's message.
@@ -175,13 +196,15 @@ def why_no_reaction(verdict: Verdict) -> str:
     """Return why there is no write reaction."""
     if verdict.service.reaction_s is not None:
         return ""
-    return "writes never came back" if verdict.service.outages else "no write outage"
+    if verdict.write_outage_s is None:
+        return "not measured" if verdict.is_complete else NO_END
+    return "writes never came back" if verdict.write_outage_s else "no write outage"
 
 
 def why_no_read_reaction(verdict: Verdict) -> str:
     """Return why there is no read reaction."""
     if verdict.service.read_reaction_s is not None:
         return ""
-    if verdict.service.reads_lost:
-        return "fresh reads never came back"
-    return "no read outage" if verdict.service.read_reactions else "nothing was read through a standby VIP"
+    if verdict.read_outage_s is None:
+        return "nothing was read through a standby VIP" if verdict.is_complete else NO_END
+    return "fresh reads never came back" if verdict.read_outage_s else "no read outage"

@@ -39,7 +39,7 @@ def write(report: Report) -> None:
     write_atomically(report.out / "summary.json", f"{json.dumps(told, indent=2)}\n")
     write_atomically(report.out / "summary.md", render_markdown(report))
     write_atomically(report.out / "report.html", clean(render_html(report)))
-    write_atomically(report.out / "junit.xml", render_junit(report.verdicts, suite=suite))
+    write_atomically(report.out / "junit.xml", render_junit(report.verdicts, suite, report.incomplete))
     write_atomically(report.out / "metrics.txt", clean(openmetrics(report)))
     if log := [line for trial in report.trials for line in trial.recorded.application_log]:
         write_atomically(report.out / "client.log", "".join(f"{clean(line)}\n" for line in log))

@@ -27,13 +27,13 @@ SEARCH_S = 60.0
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """A run in the list. ``began`` is in seconds since 1970; ``failed`` counts trials, None without a report."""
+    """A run in the list. ``began`` is in seconds since 1970; ``result`` is its report's, empty without a report."""
 
     entry: Entry
     began: float
     headline: str = ""
     command: str = ""
-    failed: int | None = None
+    result: str = ""
     has_history: bool = False
 
 
@@ -57,8 +57,11 @@ def read_listing(entry: Entry) -> Listing | None:
         if report in files and not entry.running:
             with report.open(encoding="utf-8") as text:
                 title = re.search("<title>(.*?)</title>", text.read(8192), re.DOTALL)
-            failed = int(json.loads((entry.folder / SUMMARY).read_bytes())["totals"]["failed"])
-            found = replace(found, headline=html.unescape(title[1]) if title else "", failed=failed)
+            summary = json.loads((entry.folder / SUMMARY).read_bytes())
+            by_totals = "failed" if summary["totals"]["failed"] else "passed"
+            found = replace(
+                found, headline=html.unescape(title[1]) if title else "", result=str(summary.get("result", by_totals))
+            )
     except (InputError, OSError, ValueError, KeyError, TypeError, RecursionError, OverflowError) as error:
         return replace(found, headline=f"can't be read: {error}")
     return found

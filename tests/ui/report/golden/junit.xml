@@ -85,7 +85,7 @@ check quorum: kept (every node sees every vote)
 check watchdog: kept (every watchdog is armed)</system-out>
     </testcase>
     <testcase classname="tuchanka2.krogan2" name="trial 3: power-off of tuchanka2a (primary)" time="8.389">
-      <failure message="the commits of krogan2 were never counted: the loss is unknown">the commits of krogan2 were never counted: the loss is unknown</failure>
+      <failure message="the commits of krogan2 were never counted: the loss is unknown" type="inconclusive">the commits of krogan2 were never counted: the loss is unknown</failure>
       <system-out>Write outage: 8.4 s (8.5 s predicted)
 Read outage: 8.5 s (krogan2s1: 8.5 s)
 Commits acknowledged: 217

@@ -12,13 +12,20 @@ OUTCOMES: tuple[PromiseOutcome, ...] = get_args(PromiseOutcome)
 class CheckResult:
     """One check: ``promise`` is what the topology promises, in words; ``detail`` what was seen, or why nothing was.
 
-    A check that couldn't be made is "not checked": it isn't a pass.
+    A check that couldn't be made is "not checked": it isn't a pass. It is a problem only if it is ``required``,
+    which it isn't if the trial had nothing to check, or did not come to its end.
     """
 
     name: str
     promise: str
     outcome: PromiseOutcome
     detail: str = ""
+    required: bool = True
+
+    @property
+    def is_problem(self) -> bool:
+        """Whether this check keeps its trial from passing."""
+        return self.required and self.outcome != "kept"
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +34,7 @@ class Judgement:
 
     outcome: PromiseOutcome
     detail: str = ""
+    required: bool = True
 
 
 def judged(harm: Iterable[str], unknown: Iterable[str] = (), seen: str = "") -> Judgement:

@@ -121,11 +121,19 @@ EXAMINERS: tuple[Examiner, ...] = (
     Examiner(drill.RPO, "no loss exceeds the RPO", drill.loss_within_objective, always=False, about="instance"),
 )
 
+NO_END = "the end was not recorded"
+PROVEN_AT_ONCE = frozenset(
+    {"one primary", "VIPs", "bystanders", "unhindered", "transactions", "reads stay", "reads in order", "one history"}
+    | {"commits", "commits in place", "refused commits", "retries", "checksums", drill.KEYS, drill.RPO}
+)
+"""The checks whose violation no later event can refute. All other judgements need the whole trial."""
+
 
 def examine(trial: TrialRecord, examiners: Sequence[Examiner] = EXAMINERS) -> tuple[CheckResult, ...]:
     """Return the results of the checks that a trial promises, or of the default checks if it promises none.
 
-    All are "not checked" if no fault was injected, and so is a check that this version lacks.
+    All are "not checked" if no fault was injected, and so is a check that this version lacks. Of an incomplete
+    trial, only a proven violation counts: what its history lacks may still have happened.
     """
     promised = trial.started.promises
     # A measurement has one verdict on the transactions of all its trials, in the last of them.
@@ -137,4 +145,9 @@ def examine(trial: TrialRecord, examiners: Sequence[Examiner] = EXAMINERS) -> tu
     words = {item.name: item.promise for item in chosen} | promised
     unknown = Judgement("not checked", "this version has no such check")
     results = judgements | {name: unknown for name in promised if name not in judgements}
-    return tuple(CheckResult(name, words[name], item.outcome, item.detail) for name, item in results.items())
+    if not trial.is_complete:
+        proven = {name for name, item in results.items() if item.outcome == "violated"} & PROVEN_AT_ONCE
+        results |= dict.fromkeys(results.keys() - proven, Judgement("not checked", NO_END, required=False))
+    return tuple(
+        CheckResult(name, words[name], item.outcome, item.detail, item.required) for name, item in results.items()
+    )

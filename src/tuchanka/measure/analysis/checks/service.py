@@ -43,6 +43,8 @@ def writes(trial: TrialRecord) -> Judgement:
 
 def fresh_reads(trial: TrialRecord) -> Judgement:
     """Check that fresh reads came back through every standby VIP."""
+    if not trial.reads:
+        return Judgement("not checked", "nothing was read through a standby VIP", required=False)
     last = caused(trial)[-1:]
     through = reads(trial, last[0] if last else None)
     return judged(f"up-to-date reads through {one.vip} never resumed" for one in through if one.lost)

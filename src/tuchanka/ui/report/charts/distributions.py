@@ -9,7 +9,8 @@ from collections.abc import Mapping, Sequence
 from markupsafe import Markup
 
 from tuchanka.ui.report.charts.lanes import log_height
-from tuchanka.ui.report.groups import Group, Key, Spread, write_reaction
+from tuchanka.ui.report.findings import describe_found_loss
+from tuchanka.ui.report.groups import Group, Key, Spread
 from tuchanka.ui.report.other_systems import OtherFigure
 from tuchanka.ui.report.runs import ReportedTrial
 from tuchanka.ui.report.wording import clean, seconds, title
@@ -87,7 +88,8 @@ def _row(axis: _Axis, kind: Group, others: Others) -> Markup:
     failed_on_top = sorted(kind.trials, key=lambda trial: not trial.verdict.recovered)
     parts += [_dot(axis, trial, index) for index, trial in enumerate(failed_on_top)]
     small = element("span", clean(" \N{MIDDLE DOT} ".join(filter(None, (kind.key.role, kind.key.run)))))
-    label = element("p", clean(kind.key.fault), " ", small)
+    loss = describe_found_loss(kind.trials)
+    label = element("p", clean(kind.key.fault), " ", small, element("b", loss) if loss else "")
     return element("div", label, element("svg", *parts, width="100%", height=ROW), class_="row")
 
 
@@ -115,7 +117,7 @@ def _box(axis: _Axis, found: Spread) -> list[Markup]:
 
 
 def _dot(axis: _Axis, trial: ReportedTrial, index: int) -> Markup:
-    value = write_reaction(trial)
+    value = trial.verdict.write_outage_s
     if value is None:
         return Markup()
     verdict = trial.verdict
@@ -127,6 +129,6 @@ def _dot(axis: _Axis, trial: ReportedTrial, index: int) -> Markup:
         cx=axis.at(value),
         cy=MIDDLE + up,
         r=4.0,
-        class_="dot" if verdict.recovered else "dot bad",
+        class_="dot" if verdict.recovered and not describe_found_loss([trial]) else "dot bad",
     )
     return element("a", mark, href=f"#trial-{verdict.subject.trial}")

@@ -9,7 +9,7 @@ from tuchanka.measure.analysis.phases import FIRST_WRITE, PHASES, POINTS
 from tuchanka.measure.analysis.verdict import PhaseSum, Verdict, is_off
 from tuchanka.ui.report.charts.lanes import Scale
 from tuchanka.ui.report.groups import Group
-from tuchanka.ui.report.wording import NONE, clean, seconds, signed
+from tuchanka.ui.report.wording import NONE, clean, seconds, signed, why_no_reaction
 from tuchanka.ui.svg import element, group
 
 WIDTH, RIGHT = 1000.0, 984.0
@@ -70,7 +70,7 @@ def rows(verdict: Verdict) -> list[Row]:
         predicted, measured = verdict.predicted.get(name), verdict.anatomy.seconds.get(name)
         remark = "not seen in the journals" if measured is None else _difference(predicted, measured)
         if measured is None and name == FIRST_WRITE:
-            remark = "writes never came back" if verdict.service.outages else "no write outage"
+            remark = why_no_reaction(verdict)
         found.append(
             Row(
                 colour=colour(name),
