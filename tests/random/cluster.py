@@ -13,6 +13,7 @@ from tests.random.administrator import Room
 from tests.random.mortal import Done, Story, Wrong, run_comparison, tuchanka
 from tests.random.steps import load
 from tests.real.client import PASSWORD
+from tests.real.consent import run_consenting
 from tests.real.lab import AS_POSTGRES, CLUSTER, INSTANCE, UP_S, RealLab, machine, wait_for
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.stacks.common.own_objects import list_own_roles
@@ -50,7 +51,7 @@ class Cluster(Story):
         self.write()
 
     def tuchanka(self, *words: str, moments: int = 0) -> Done:
-        return tuchanka(self.lab.folder, *words, moments=moments)
+        return run_consenting(lambda given: tuchanka(self.lab.folder, *given, moments=moments), words)
 
     def state(self) -> dict[str, Any]:
         """Return what ``status`` says of the cluster."""

@@ -17,6 +17,7 @@ from typing import Any, Self
 from tests.long.lane import keep_logs_if_failing, make_lab_folder
 from tests.patience import HANGS_S
 from tests.real import forks
+from tests.real.consent import run_consenting
 from tests.real.leftovers import leftovers, pids
 from tests.real.network import confine, is_client
 from tests.refusals import check_json_error
@@ -138,8 +139,12 @@ class RealLab:
         return self.argv_inside(*self.argv(*words)) if is_client(words) else self.argv(*words)
 
     def run(self, *words: str, status: int | None = 0, seconds: float = 2 * HANGS_S, stdin: str = "") -> Done:
-        """Run a command of the program to its end and check its exit status."""
-        done = forks.capture(self.argv_confined(*words), seconds, stdin)
+        """Run a command of the program to its end and check its exit status; unless that is 2, accept its losses."""
+
+        def capture(given: Sequence[str]) -> Done:
+            return forks.capture(self.argv_confined(*given), seconds, stdin)
+
+        done = capture(words) if status == 2 else run_consenting(capture, words)
         self.output += [done.stdout, done.stderr]
         assert status in {None, done.returncode}, (
             f"{words}: status {done.returncode}\n{done.stdout}\n{done.stderr}\n{self.last_words()}"

@@ -136,6 +136,7 @@ def test_confirmed_rows_wait_for_an_administrator(pair: RealLab) -> None:
     shown = " ".join(pair.run("status", CLUSTER, status=1).stdout.split())
     assert any(remedy in shown for remedy in remedies), shown
     pair.sql(successor, advice)
-    pair.run("restore", former, seconds=UP_S)
+    assert "of the subscription risky again" in pair.refuse("restore", former, code="not-confirmed", status=2)
+    pair.run("restore", former, "--yes", seconds=UP_S)
     wait_until_paired(pair)
     assert pair.execute(former, "ls", f"{HOME}/discarded-wal/{INSTANCE}")

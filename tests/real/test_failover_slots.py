@@ -108,7 +108,9 @@ def test_a_plain_slot_is_named_and_then_dropped_and_nothing_holds_back_vacuum(pa
     primary, standby = pair.primary, pair.standby
     pair.sql(primary, "select pg_create_logical_replication_slot('plain', 'pgoutput')")
     assert re.search(rf"plain of {INSTANCE} would not survive", pair.run("status", status=None).stdout)
-    done = pair.run("switchover", INSTANCE, "--to", standby)
+    for words in (["switchover", INSTANCE], ["standby", primary], ["reboot", primary]):
+        assert "slot plain" in pair.refuse(*words, code="not-confirmed", status=2)
+    done = pair.run("switchover", INSTANCE, "--to", standby, "--yes")
     assert "the slot plain would not survive" in done.stdout + done.stderr
     wait_for(lambda: "plain" not in pair.sql(primary, LOGICAL), "the slot's removal", every=1)
     pair.sql(standby, "create table queue as select generate_series(1, 500); delete from queue")

@@ -140,7 +140,7 @@ def test_a_lost_site_and_the_way_home(compact: Compact) -> None:
     """Both primaries live on one node then; krogan1a goes home when, and only when, its copy has caught up there."""
     compact.lab.run("power-off", A)
     wait_for(lambda: compact.primary("krogan1a") == compact.primary("krogan1b") == B, "the failover", every=0.3)
-    restoring = compact.lab.start("restore", A)
+    restoring = compact.lab.start("restore", A, "--yes")
     pause = "select 'paused' from (select pg_wal_replay_pause()) as paused"
     paused = lambda: compact.lab.leaders(A) and compact.sql(A, "krogan1a", pause, status=None) == "paused"  # noqa: E731
     wait_for(paused, "the pause", every=0.1)

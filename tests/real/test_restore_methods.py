@@ -74,6 +74,16 @@ def test_a_standby_that_lost_power_is_restarted(disturbed: RealLab) -> None:
     restored(lab, node, primary)
 
 
+def test_lost_commits_are_rewound_only_after_a_confirmation(disturbed: RealLab) -> None:
+    lab = disturbed
+    node, primary = fail_over(lab, lose=7)
+    for words in (["restore", node], ["restore", CLUSTER], ["up", CLUSTER]):
+        assert f"commits of krogan2 that only {node} has" in lab.refuse(*words, code="not-confirmed", status=2)
+    assert "with 7 rows" in lab.execute(node, "restore", status=2)
+    assert "with 7 rows" in lab.run("restore", node, "--yes").stderr
+    restored(lab, node, primary)
+
+
 def test_after_an_interrupted_rewind_the_data_is_copied(disturbed: RealLab) -> None:
     lab = disturbed
     node, primary = fail_over(lab, lose=5000)

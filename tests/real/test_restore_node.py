@@ -36,7 +36,7 @@ def test_a_node_restores_itself_after_a_power_loss(disturbed: RealLab) -> None:
     before = lab.execute(lost, f"{PROGRAMS}/pg_controldata", "-D", f"/{DATA}")
     assert f"start the cluster on {lost}" in lab.execute(lost, "restore", "--dry-run")
     assert lab.execute(lost, f"{PROGRAMS}/pg_controldata", "-D", f"/{DATA}") == before
-    assert "krogan2: streams" in lab.execute(lost, "restore")
+    assert "krogan2: streams" in lab.execute(lost, "restore", "--yes")
     restored(lab, lost, other)
 
 

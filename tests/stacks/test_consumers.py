@@ -21,7 +21,7 @@ from tests.patience import until
 from tests.stacks.pacemaker.views import CLUSTER
 from tests.stacks.test_logical_slots import INSTANCE, TOPOLOGY
 from tuchanka.api.call import Call, Frontend
-from tuchanka.api.operating import run_planned_work
+from tuchanka.api.operating import run_with_consent
 from tuchanka.base.errors import NotConfirmed
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.cluster import logical_slots
@@ -169,18 +169,17 @@ def test_a_failover_slot_that_would_be_lost_is_an_alarm(change: Any, is_on: bool
     assert (len(list_reported_problems(state, CLUSTER)), problems(state, CLUSTER)) == (is_on, ())
 
 
-def test_planned_work_asks_once_for_a_failover_slot(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_planned_work_asks_once_for_a_slot(monkeypatch: pytest.MonkeyPatch) -> None:
     def leave(frontend: Frontend, slot: SlotState) -> None:
         monkeypatch.setattr(logical_slots, "find_endangered_slots", AsyncMock(return_value=[slot]))
         cluster = Mock(instances=[INSTANCE])
-        run_planned_work(
+        run_with_consent(
             Call(frontend=frontend),
             lambda progress: logical_slots.check_slots_before_absence(Mock(), cluster, INSTANCE.nodes, progress),
         )
 
     with pytest.raises(NotConfirmed, match=r"slot feed of \w+ \(it is invalid\)"):
         leave(Frontend(), LOST)
-    leave(Frontend(), replace(LOST, failover=False))
     monkeypatch.setattr(Frontend, "confirm", confirm := Mock())
     leave(Frontend(), LOST)
     confirm.assert_called_once()

@@ -6,9 +6,10 @@ from typing import Protocol
 
 from tuchanka.api.call import Call
 from tuchanka.api.opening import load_applied, lock_lab, lock_servers, open_lab, open_servers
-from tuchanka.api.planning import Proposal, prepare_change
+from tuchanka.api.planning import Proposal, prepare_change, warn_of_slot_losses
 from tuchanka.api.running import run
 from tuchanka.base.errors import DeploymentError, InputError
+from tuchanka.cluster.consent import ACCEPTED, Loss
 from tuchanka.cluster.contract.blueprint import profile_timeouts, with_topology
 from tuchanka.cluster.deployment.disk_sizes import record_sizes
 from tuchanka.cluster.deployment.family import record_family
@@ -17,7 +18,6 @@ from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.deployment.shared_state import reach_like
 from tuchanka.cluster.deployment.watchdogs import factors_of, record_applied, record_begun
-from tuchanka.cluster.logical_slots import describe_slot_losses
 from tuchanka.cluster.state_store.journal import ApplyEntry, read_entry
 from tuchanka.manage.adopt import apply as adopted
 from tuchanka.manage.apply.acting.replicas import update_replicas
@@ -35,7 +35,7 @@ from tuchanka.manage.apply.planning.model import Difference
 from tuchanka.manage.apply.rehearsal import rehearse_work
 from tuchanka.manage.apply.replication_mode import verify_replication
 from tuchanka.manage.apply.rotation import check_rotation
-from tuchanka.manage.apply.steps.base import Step, Work
+from tuchanka.manage.apply.steps.base import Work
 from tuchanka.manage.apply.steps.machines import list_replica_steps
 from tuchanka.manage.apply.transition import make_transition
 from tuchanka.manage.apply.watchdogs import Survey, measure_server, plan_with_watchdogs
@@ -229,7 +229,7 @@ class _Change:
     def apply_once(self, options: ApplyOptions) -> tuple[Survey, Work, Outcome | None]:
         """Confirm, rehearse and apply one plan; return the comparison, the work, and the outcome or ``None``."""
         deployment, frontend = self.deployment, self.call.frontend
-        survey, work = _review_plan(self.call, self.reviewer, options, self._propose)
+        survey, work, losses = _review_plan(self.call, self.reviewer, options, self._propose)
         transition = make_transition(deployment, survey.topology)
         with frontend.show_progress() as progress:
             lagging = run(rehearse_work(transition, survey.plan, work, progress))
@@ -244,7 +244,7 @@ class _Change:
                 frontend.inform(f"{node}: {measurement.identity}: {measurement.summary}")
             confirmed = (*options.confirmed, *work.clusters)
             options = replace(options, confirmed=confirmed, measure_watchdogs=False)
-            survey, work = _review_plan(self.call, self.reviewer, options, self._propose)
+            survey, work, losses = _review_plan(self.call, self.reviewer, options, self._propose)
         topology, plan = survey.topology, survey.plan
         is_open = read_unfinished_changes(deployment.path) or read_entry(deployment.path, ApplyEntry()).report
         if not (work.steps or plan.keys or list_replica_steps(plan) or is_open):
@@ -259,12 +259,12 @@ class _Change:
             record_begun(deployment.path, self.text, topology)
             record_sizes(deployment.path, topology)
             record_inheritance(deployment.path, plan.inheritance)
-        with frontend.show_progress() as progress:
+        with frontend.show_progress() as progress, ACCEPTED.set(frozenset(losses)):
             repeated = options.format_repeated()
             return survey, work, run(apply_topology(deployment, topology, self.text, plan, work, repeated, progress))
 
-    def _propose(self, options: ApplyOptions) -> tuple[tuple[Survey, Work], Proposal, Sequence[str]]:
-        """Compare and plan; return the comparison with its work, the plan to show, and the clusters to confirm."""
+    def _propose(self, options: ApplyOptions) -> tuple[tuple[Survey, Work, set[Loss]], Proposal, Sequence[str]]:
+        """Compare and plan; return the comparison with its work and losses, the plan, and the clusters to confirm."""
         survey = self._compare(options)
         if survey.plan.obstacles[1:]:  # ``decide_steps`` names only the first
             self.reviewer.show_plan(Proposal(survey.topology, survey.plan))
@@ -272,13 +272,12 @@ class _Change:
         work = decide_steps(
             survey.plan, *topologies, take_over=options.take_over, prune=options.prune, renew=options.renew
         )
-        for line in run(_describe_slot_losses(self.deployment, work.steps)):
-            self.call.frontend.warn(line)  # the confirmation of the plan covers that loss
+        plan, losses = run(warn_of_slot_losses(self.deployment, survey.plan, work.steps))
         last = list_replica_steps(survey.plan)
         clusters = dict.fromkeys(
             (*work.clusters, *(survey.topology.find_replica(step.machine)[0].name for step in last))
         )
-        return (survey, work), Proposal(survey.topology, survey.plan, (*work.steps, *last)), [*clusters]
+        return (survey, work, losses), Proposal(survey.topology, plan, (*work.steps, *last)), [*clusters]
 
     def _compare(self, options: ApplyOptions) -> Survey:
         with self.call.frontend.show_progress() as progress, progress.step("compare", self.topology.name):
@@ -292,16 +291,6 @@ class _Change:
                     measure=options.measure_watchdogs,
                 )
             )
-
-
-async def _describe_slot_losses(deployment: Lab | Servers, steps: Sequence[Step]) -> list[str]:
-    """Return a warning for each failover slot that the steps would lose by moving its primary."""
-    lines = []
-    for cluster in deployment.topology.clusters:
-        for instance in cluster.instances:
-            vacated = {node for step in steps for node in step.list_vacated_nodes(instance.name)}
-            lines += await describe_slot_losses(deployment, [instance], vacated)
-    return lines
 
 
 def _pick_worst_gaps(first: Mapping[str, Gap], second: Mapping[str, Gap]) -> dict[str, Gap]:

@@ -132,9 +132,13 @@ class Deployment:
 
         return run_in_worker(work_with_log)
 
-    def up(self, *clusters: str) -> results.Status:
-        """Make the named clusters, or all clusters, healthy and return their status; a lab is created if needed."""
-        self._call("up", lambda call: bring_up_clusters(call, clusters))
+    def up(self, *clusters: str, confirm: bool | Callable[[str], bool] = False) -> results.Status:
+        """Make the named clusters, or all clusters, healthy and return their status; a lab is created if needed.
+
+        Raises:
+            NotConfirmed: a repair would discard commits, and ``confirm`` does not accept that; see ``restore``.
+        """
+        self._call("up", lambda call: bring_up_clusters(call, clusters), confirm=confirm)
         return self.status(*clusters)
 
     def status(self, *clusters: str) -> results.Status:
@@ -225,10 +229,10 @@ class Deployment:
         """Move an instance's primary to the node ``to`` or to the best standby, and wait for a healthy cluster.
 
         The standby first reads the blocks that the primary has cached, for at most ``prewarm_s`` seconds. The loss
-        of a failover slot needs ``confirm``: ``True``, or a function that accepts or rejects a description of it.
+        of a logical slot needs ``confirm``: ``True``, or a function that accepts or rejects a description of it.
 
         Raises:
-            NotConfirmed: the switchover would lose a failover slot, and wasn't confirmed.
+            NotConfirmed: the switchover would lose a logical slot, and wasn't confirmed.
         """
         report = self._output.show_switchover
         done = self._call(
@@ -254,9 +258,10 @@ class Deployment:
     ) -> results.Restored:
         """Rejoin a failed node as a standby, or all failed nodes of a cluster.
 
-        Starting a cluster that has no primary may lose commits, and so may ``from_archive``. Both need ``confirm``:
-        ``True``, or a function that accepts or rejects a description of the action. ``archive_paths`` chooses among
-        the archives of several deployments. ``standalone`` promotes the last node without its cluster, until ``up``.
+        Discarding a node's acknowledged commits, starting a cluster that has no primary, and ``from_archive`` need
+        ``confirm``: ``True``, or a function that accepts or rejects a description of the action. ``archive_paths``
+        chooses among the archives of several deployments. ``standalone`` promotes the last node without its cluster,
+        until ``up``.
 
         Raises:
             NotConfirmed: the restore may lose commits and wasn't confirmed.

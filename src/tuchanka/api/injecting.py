@@ -4,6 +4,7 @@ from tuchanka.api.call import Call
 from tuchanka.api.opening import lock_lab
 from tuchanka.api.running import run
 from tuchanka.base.errors import HostError
+from tuchanka.cluster.consent import ACCEPTED
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.machines.base import Missing
@@ -31,7 +32,7 @@ def inject_fault(call: Call, name: str, target: str) -> None:
     """Inject a fault into a node, a site, a cluster or the witness of a lab; return when it has taken effect."""
     fault = find(CATALOGUE, name)
     # Hide the machines from the final flush, which would wait for a broken machine. A fault flushes its own changes.
-    with lock_lab(call) as lab, track_machines():
+    with lock_lab(call) as lab, track_machines(), ACCEPTED.set(None):
         check_target(fault, lab.topology, target)
         require_available(fault, lab.provider.missing())
         with call.frontend.show_progress() as progress, progress.step(name, target):
@@ -49,7 +50,7 @@ async def _inject(lab: Lab, fault: Fault, target: str) -> None:
 
 def heal_faults(call: Call, target: str | None) -> None:
     """Undo all faults on a target, or in the whole lab."""
-    with lock_lab(call) as lab:
+    with lock_lab(call) as lab, ACCEPTED.set(None):
         healed = make_target(lab, None, None, None, target, None) if target else None
         with call.frontend.show_progress() as progress, progress.step("heal", target or "everything"):
             run(heal(healed) if healed else _heal_everything(lab))

@@ -70,7 +70,7 @@ class LabInstance(Failovers):
 
     def _repair(self) -> None:
         if self._is_disturbed:
-            self.deployment.up(self._cluster)
+            self.deployment.up(self._cluster, confirm=True)
             self._is_disturbed = False
 
 
@@ -118,7 +118,7 @@ def open_lab_instance(
         stack.enter_context(_take_turn(locate_lab(call)))
         outside = stack.enter_context(ThreadPoolExecutor(1, "tuchanka-lab"))
         outside.submit(int).result()  # its thread starts now, and so stays in the host's network
-        deployment.up(cluster.name)
+        deployment.up(cluster.name, confirm=True)
         opened = open_lab(call)
         found = cluster.instance(name)
         endpoint = find_own_endpoint(described, found)

@@ -1,6 +1,7 @@
 """Brings a deployment up, and destroys a lab."""
 
 from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +17,7 @@ from tuchanka.api.opening import (
     require_root,
     select_clusters,
 )
-from tuchanka.api.operating import require_start_permit
+from tuchanka.api.operating import require_start_permit, run_with_consent
 from tuchanka.api.running import run
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
@@ -39,10 +40,10 @@ def bring_up_clusters(call: Call, names: Sequence[str] | None) -> None:
     if not load_topology(call)[0].on_servers:
         build_lab(call, names, _create_with_replicas)
         return
-    with lock_deployment(call) as servers, call.frontend.show_progress() as progress:
+    with lock_deployment(call) as servers:
         for cluster in select_clusters(servers.topology, names):
             require_start_permit(call, servers, cluster)
-            run(up.bring_up(servers, cluster, progress))
+            run_with_consent(call, partial(up.bring_up, servers, cluster))
             run(end_stopping_changes(servers, [cluster.name]))
 
 
@@ -60,8 +61,8 @@ def build_lab(call: Call, names: Sequence[str] | None, stages: Stages) -> None:
     clusters = select_clusters(topology, names)
     refuse_errors(call, topology, existing=is_built_from(call, topology))
     require_host(topology.provider, state=locate_lab(call))
-    with lock_lab(call, create=True) as lab, call.frontend.show_progress() as progress:
-        run(stages(lab, clusters, progress))
+    with lock_lab(call, create=True) as lab:
+        run_with_consent(call, partial(stages, lab, clusters))
 
 
 def destroy_lab(call: Call, *, dry_run: bool = False) -> tuple[Path, tuple[str, ...] | None]:

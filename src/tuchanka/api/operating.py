@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
@@ -12,12 +12,12 @@ from tuchanka.api.running import run
 from tuchanka.base.errors import InputError
 from tuchanka.cluster.archive.ownership import locate_own_archive
 from tuchanka.cluster.blank import refuse_blank
+from tuchanka.cluster.consent import ACCEPTED, Loss, LossNotConfirmed
 from tuchanka.cluster.contract.operate import Switch
 from tuchanka.cluster.contract.restore import ColdStart, PlannedStep
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.cluster.logical_slots import MAY_BE_LOST, SlotLossNotConfirmed
 from tuchanka.cluster.replicas import marks
 from tuchanka.cluster.replicas.keepers import restore_replica
 from tuchanka.machines.servers import without_login_retries
@@ -32,18 +32,20 @@ from tuchanka.postgres.prewarm import PREWARM_S
 from tuchanka.topology.links import find_client_address
 from tuchanka.topology.types import Cluster
 
+type Work[T] = Callable[[Progress], Coroutine[Any, Any, T]]
 
-def run_planned_work[T](call: Call, work: Callable[[Progress], Coroutine[Any, Any, T]]) -> T:
-    """Run work that moves a primary, and return its result; repeat it once a failover slot's loss is confirmed."""
-    accepted: frozenset[tuple[str, str]] = frozenset()
+
+def run_with_consent[T](call: Call, work: Work[T], resume: Work[T] | None = None) -> T:
+    """Run work, and return its result. If it stops before a loss, have that confirmed, and repeat or resume it."""
+    accepted: frozenset[Loss] = frozenset()
     while True:
         try:
-            with MAY_BE_LOST.set(accepted), call.frontend.show_progress() as progress:
+            with ACCEPTED.set(accepted), call.frontend.show_progress() as progress:
                 return run(work(progress))
-        except SlotLossNotConfirmed as loss:
-            call.frontend.confirm(loss.action)
-            call.frontend.warn(f"this will {loss.action}")
-            accepted |= loss.slots
+        except LossNotConfirmed as stop:
+            call.frontend.confirm(stop.action)
+            call.frontend.warn(f"this will {stop.action}")
+            accepted, work = accepted.union(stop.losses), resume or work
 
 
 def switch_primary(
@@ -61,7 +63,7 @@ def switch_primary(
     with lock_deployment(call) as deployment:
         cluster = deployment.topology.cluster_with_instance(instance)
         switch = partial(switch_over, deployment, cluster, cluster.instance(instance))
-        done = run_planned_work(call, partial(switch, to=to, prewarm_s=prewarm_s, is_own_change=True))
+        done = run_with_consent(call, partial(switch, to=to, prewarm_s=prewarm_s, is_own_change=True))
         report(done)
         with call.frontend.show_progress() as progress:
             run(up.wait_healthy(deployment, cluster, progress))
@@ -130,8 +132,8 @@ def restore_target(
         _confirm_cold_start(call, deployment, cluster, plan.cold)
         if plan.of_node and plan.of_node.steps:
             announce(plan.of_node.steps)
-        with call.frontend.show_progress() as progress:
-            steps = run(_take_restore(deployment, plan, progress))
+        plan_again = partial(restore.restore_standbys, deployment, replace(plan, of_node=None))
+        steps = run_with_consent(call, partial(_take_restore, deployment, plan), plan_again)
         run(recovery.discard_successors(deployment, cluster))
         run(end_stopping_changes(deployment, [cluster.name]))
         if is_cluster:
@@ -159,15 +161,15 @@ def start_cluster(call: Call, name: str) -> None:
         with call.frontend.show_progress() as progress:
             cold = run(up.plan_start(deployment, cluster, progress))
         _confirm_cold_start(call, deployment, cluster, cold)
-        with call.frontend.show_progress() as progress:
+
+        async def start(progress: Progress) -> None:
             if cold is None:
-                run(up.start_cluster(deployment, cluster, None, progress))
+                await up.start_cluster(deployment, cluster, None, progress)
             else:
-                run(
-                    carry_out(
-                        deployment, forced_start.describe_cluster_start(deployment, cluster, cold, progress), progress
-                    )
-                )
+                procedure = forced_start.describe_cluster_start(deployment, cluster, cold, progress)
+                await carry_out(deployment, procedure, progress)
+
+        run_with_consent(call, start, partial(up.finish_cold_start, deployment, cluster, cold) if cold else None)
         run(end_stopping_changes(deployment, [name]))
         _report_absent_nodes(call, cluster, cold.away if cold else ())
 

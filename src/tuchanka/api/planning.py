@@ -1,5 +1,6 @@
 """Compares a topology with its deployment: the work of ``plan``."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from tuchanka.api.call import Call
@@ -17,7 +18,10 @@ from tuchanka.api.opening import (
 )
 from tuchanka.api.running import run
 from tuchanka.base.errors import DeploymentError, Problem, TuchankaError
+from tuchanka.cluster.consent import Loss
 from tuchanka.cluster.deployment.folder import StateFolder
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.logical_slots import find_slot_losses
 from tuchanka.cluster.state_store.journal import read_journal
 from tuchanka.manage.adopt.apply import plan_adopted
 from tuchanka.manage.apply.changes import (
@@ -29,7 +33,7 @@ from tuchanka.manage.apply.changes import (
 from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.rehearsal import rehearse_work
-from tuchanka.manage.apply.steps.base import ShownStep
+from tuchanka.manage.apply.steps.base import ShownStep, Step
 from tuchanka.manage.apply.steps.machines import list_replica_steps
 from tuchanka.manage.apply.transition import make_transition
 from tuchanka.manage.apply.watchdogs import plan_with_watchdogs
@@ -79,7 +83,26 @@ def plan_changes(call: Call) -> Proposal:
                 run(rehearse_work(make_transition(deployment, found.topology), found.plan, work, progress))
         except TuchankaError as error:
             return Proposal(found.topology, add_missing_dependency(found.plan, error), work.steps, str(error))
-    return Proposal(found.topology, found.plan, (*work.steps, *list_replica_steps(found.plan)))
+    plan, _ = run(warn_of_slot_losses(deployment, found.plan, work.steps))
+    return Proposal(found.topology, plan, (*work.steps, *list_replica_steps(found.plan)))
+
+
+async def warn_of_slot_losses(deployment: Deployment, plan: Plan, steps: Sequence[Step]) -> tuple[Plan, set[Loss]]:
+    """Return the plan with a warning for each logical slot that the steps endanger, and the certain losses.
+
+    A confirmation of that plan accepts those losses. ``apply`` waits for a slot that is still being synchronized.
+    """
+    warnings, losses = [*plan.warnings], set()
+    for instance in (instance for cluster in deployment.topology.clusters for instance in cluster.instances):
+        vacated = {node for step in steps for node in step.list_vacated_nodes(instance.name)}
+        for loss, slot in (await find_slot_losses(deployment, [instance], vacated)).items():
+            hint = "apply waits for its copy, and stops without one"
+            if not slot.syncing:
+                hint = "reinitialise its consumer afterwards"
+                losses.add(loss)
+            what = f"the primary moves, and its logical slot {slot.name} {slot.says}"
+            warnings.append(Problem(instance.name, what, hint, "warning"))
+    return replace(plan, warnings=tuple(warnings)), losses
 
 
 def add_missing_dependency(plan: Plan, refusal: TuchankaError) -> Plan:

@@ -6,7 +6,7 @@ import os
 import sys
 from collections.abc import Sequence
 
-from tuchanka.base.errors import DeploymentBusy, DeploymentError, TuchankaError
+from tuchanka.base.errors import DeploymentBusy, DeploymentError, NotConfirmed, TuchankaError
 from tuchanka.node.common.files import CLEAR, UNIT
 from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.node.postgres.work_unit import limit_rate, parse_rate
@@ -14,6 +14,22 @@ from tuchanka.node.rejoin.healer import Healer
 from tuchanka.node.rejoin.state import take_lock
 from tuchanka.node.restore.local import LocalRestorer
 from tuchanka.node.restore.node_state import SETTINGS, NodeSettings, load_settings
+from tuchanka.node.restore.restorer import Steps
+
+
+class TerminalRestorer(LocalRestorer):
+    """Asks at the terminal before it discards acknowledged commits; ``accepted`` has the instances that may."""
+
+    accepted: frozenset[str] = frozenset()
+
+    def confirm_losses(self, steps: Steps) -> None:
+        """Ask once about each instance's loss, and raise ``NotConfirmed`` unless the answer is yes."""
+        for step in (step for step in steps if step.loss):
+            if self.force or step.instance in self.accepted:
+                self.say(f"this will {step.loss}")
+            elif not (sys.stdin.isatty() and _ask(f"This will {step.loss}. Continue?")):
+                raise NotConfirmed(f"this would {step.loss}", where=self.node, hint="pass --yes to proceed")
+            self.accepted |= {step.instance}
 
 
 async def restore(restorer: LocalRestorer, *, dry_run: bool) -> None:
@@ -45,9 +61,10 @@ def parse_arguments(settings: NodeSettings, words: Sequence[str] | None) -> argp
             f"Rejoins {settings.node} to {settings.cluster} as a standby; "
             "standbys that are streaming are not changed."
         ),
-        epilog="Exit status: 0 success or nothing to do, 2 invalid usage, 3 the restore was refused or failed.",
+        epilog="Exit status: 0 success or nothing to do, 2 invalid usage or not confirmed, 3 refused or failed.",
     )
     parser.add_argument("--dry-run", action="store_true", help="only show the steps and their reasons")
+    parser.add_argument("--yes", action="store_true", help="don't ask before commits are discarded")
     parser.add_argument(
         "--force",
         action="store_true",
@@ -83,13 +100,20 @@ def main(words: Sequence[str] | None = None, settings_file: str = SETTINGS) -> i
             asyncio.run(Healer(machine, lambda: settings, lambda: None).run())
             return 0
         with limit_rate(None if read.max_rate is None else parse_rate(read.max_rate)):
-            asyncio.run(
-                restore(LocalRestorer(machine, settings, _say, names, force=read.force), dry_run=read.dry_run)
-            )
+            restorer = TerminalRestorer(machine, settings, _say, names, force=read.force)
+            restorer.accepted = frozenset(kept.name for kept in settings.instances if read.yes)
+            asyncio.run(restore(restorer, dry_run=read.dry_run))
     except TuchankaError as error:
         sys.stderr.write(f"restore: error: {error}\n")
         return error.exit_status
     return 0
+
+
+def _ask(question: str) -> bool:
+    """Return whether the user answers yes."""
+    sys.stderr.write(f"{question} [y/N]: ")
+    sys.stderr.flush()
+    return sys.stdin.readline().strip().lower() in {"y", "yes"}
 
 
 def _say(text: str) -> None:

@@ -19,6 +19,7 @@ from tests.copies import Copy, compare_standby
 from tests.long.lane import keep_logs_if_failing, locate_bed
 from tests.patience import HANGS_S
 from tests.real import forks
+from tests.real.consent import run_consenting
 from tests.real.lab import PROGRAM
 from tests.real.network import confine, is_client
 from tests.refusals import check_json_error
@@ -112,9 +113,18 @@ class Bed:
         asyncio.run(compare_standby(self.get_copy(primary), self.get_copy(standby, port), has_slots=has_slots))
 
     def tuchanka(self, *words: str, check: bool = True, inside: bool = False) -> subprocess.CompletedProcess[str]:
-        """Run the program. It has to manage with SSH alone, unless it is a client or is put ``inside``."""
+        """Run the program. It has to manage with SSH alone, unless it is a client or is put ``inside``.
+
+        Its losses are accepted, except for ``refuse``.
+        """
         inside = inside or is_client(words)
-        return self.run(PROGRAM, "--topology", self.file, *words, check=check, inside=inside)
+
+        def run(given: Sequence[str]) -> subprocess.CompletedProcess[str]:
+            return self.run(PROGRAM, "--topology", self.file, *given, check=False, inside=inside)
+
+        done = run(words) if words[:1] == ("--json",) and not check else run_consenting(run, words)
+        assert not (check and done.returncode), done.stdout + done.stderr
+        return done
 
     def json(self, *words: str) -> Any:
         return json.loads(self.tuchanka(*words, "--json", check=False).stdout)

@@ -56,7 +56,7 @@ def changed(seen: Seen, **changes: Any) -> Seen:
     """What a restore finds, with changes to the copy (by its fields' names) and to the primary (``primary_…``)."""
     own = {field.name for field in fields(CopySeen)}
     of_copy = {name: changes.pop(name) for name in own & changes.keys()}
-    known = {f"primary_{name}": name for name in ("timeline", "position", "history", "system", "segments")}
+    known = {f"primary_{name}": name for name in ("timeline", "position", "history", "system", "segments", "origins")}
     known["archive"] = "archive"
     of_source = {known[name]: changes.pop(name) for name in known.keys() & changes.keys()}
     return replace(seen, copy=replace(seen.copy, **of_copy), source=replace(seen.source, **of_source), **changes)

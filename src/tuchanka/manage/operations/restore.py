@@ -9,6 +9,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.machines.base import make_ready
 from tuchanka.manage.install import renewal
+from tuchanka.manage.operations.losses import require_consent_to_return
 from tuchanka.manage.operations.up import prepare_boot
 from tuchanka.migrations.servers.older_nodes import prepare_start
 from tuchanka.node.postgres import storage
@@ -29,6 +30,11 @@ class RestoreRequest:
     instance: str | None = None
     force: bool = False
 
+    @property
+    def nodes(self) -> list[str]:
+        """The names of the nodes that may be restored."""
+        return [node.name for node in self.cluster.nodes if self.node in {None, node.name}]
+
 
 @dataclass(frozen=True, slots=True)
 class RestorePlan:
@@ -46,8 +52,7 @@ async def plan_restore(deployment: Deployment, request: RestoreRequest, progress
         InputError: the node hasn't the instance, or the stack leaves no such choice.
         RestoreRefused, DeploymentError: the restore could lose data, or would not help.
     """
-    woken = [node.name for node in request.cluster.nodes if request.node in {None, node.name}]
-    await renewal.catch_up(deployment, request.cluster, progress, woken)
+    await renewal.catch_up(deployment, request.cluster, progress, request.nodes)
     return await _plan(deployment, request, progress)
 
 
@@ -108,6 +113,7 @@ async def promote_copies(deployment: Deployment, cluster: Cluster, cold: ColdSta
 async def restore_standbys(deployment: Deployment, plan: RestorePlan, progress: Progress) -> tuple[PlannedStep, ...]:
     """Restore the requested copies from the running primaries, and return the steps that the nodes needed."""
     request, stack = plan.request, stack_of(plan.request.cluster)
+    await require_consent_to_return(deployment, request.cluster, request.nodes)
     saved = () if stack.plans_restores else await _save_discarded_wal(deployment, request, progress)
     if request.node is None:
         away = plan.cold.away if plan.cold else ()

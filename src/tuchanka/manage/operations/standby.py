@@ -8,6 +8,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.logical_slots import check_slots_before_absence
 from tuchanka.cluster.state import ClusterState
+from tuchanka.manage.operations.losses import require_consent_to_return
 from tuchanka.manage.operations.restore import RestoreRequest, plan_restore, restore_copies
 from tuchanka.topology.types import Cluster
 
@@ -29,6 +30,7 @@ async def take_out_of_standby(
 ) -> ClusterState:
     """End a node's standby mode, and wait until the cluster is healthy; a rebooted node is restored."""
     stack = stack_of(cluster)
+    await require_consent_to_return(deployment, cluster, [node])
     seen = (await stack.observe(deployment, cluster)).node(node)
     if not (seen.stack_running or seen.silent) and await end_planned_work(deployment, cluster, "standby", node):
         await restore_copies(

@@ -121,7 +121,7 @@ def describe_switchover(
 
 
 async def _check_target(deployment: Deployment, instance: Instance, switch: Switch, progress: Progress) -> None:
-    """Refuse a target that lacks a dependency, warn of unlogged tables, and wait for the failover slots."""
+    """Refuse a target that lacks a dependency, warn of unlogged tables, and wait for the logical slots."""
     await _check_dependencies(deployment, instance, switch, progress)
     if await _has_unlogged(deployment.machine(switch.source), instance):
         with progress.step("unlogged", instance.name) as note:

@@ -12,6 +12,7 @@ from tuchanka.cluster.recording import record_shared
 from tuchanka.cluster.state import ClusterState
 from tuchanka.machines.base import Node, Power
 from tuchanka.manage.install import pipeline, renewal
+from tuchanka.manage.operations.losses import require_consent_to_return
 from tuchanka.migrations.servers.older_nodes import prepare_start
 from tuchanka.topology.endpoint import list_proxied
 from tuchanka.topology.types import Cluster
@@ -59,6 +60,7 @@ async def start_service_machine(lab: Lab, machine: str, clusters: tuple[Cluster,
 async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
     """Make a cluster that is set up healthy from any state; raise ``RestoreRefused`` if that might lose data."""
     machines = needed_by(deployment.topology, [cluster])
+    await require_consent_to_return(deployment, cluster, machines)
     await renewal.catch_up(deployment, cluster, progress, machines)
     await prepare_start(deployment, cluster)
     await stack_of(cluster).bring_up(deployment, cluster, progress)
@@ -86,14 +88,20 @@ async def plan_start(deployment: Deployment, cluster: Cluster, progress: Progres
 
 async def start_cluster(deployment: Deployment, cluster: Cluster, cold: ColdStart | None, progress: Progress) -> None:
     """Start the cluster, by the ``cold`` plan if there is one, and wait until its standbys stream."""
-    stack = stack_of(cluster)
     await prepare_start(deployment, cluster, cold.away if cold else ())
     if cold is None:
+        await require_consent_to_return(deployment, cluster, needed_by(deployment.topology, [cluster]))
         with progress.step("start", cluster.name) as note:
-            await stack.start(deployment, cluster, note)
+            await stack_of(cluster).start(deployment, cluster, note)
+        await renewal.catch_up(deployment, cluster, progress)
     else:
         await cold.carry_out(progress)
-        await stack.restore_all(deployment, cluster, progress, force=False, away=cold.away)
+        await finish_cold_start(deployment, cluster, cold, progress)
+
+
+async def finish_cold_start(deployment: Deployment, cluster: Cluster, cold: ColdStart, progress: Progress) -> None:
+    """Restore the standbys of the primaries that a cold start has promoted."""
+    await stack_of(cluster).restore_all(deployment, cluster, progress, force=False, away=cold.away)
     await renewal.catch_up(deployment, cluster, progress)
 
 

@@ -69,6 +69,19 @@ class Tail:
             if count > (0 if origin["is_asynchronous"] else 1)
         )
 
+    def describe_loss(
+        self, instance: str, node: str, origins: Sequence[Mapping[str, Any]], *, has_waited: bool
+    ) -> str:
+        """Return the clause "discard …" for a question about these commits; empty if none was acknowledged.
+
+        A server that ``has_waited`` for its standbys has acknowledged only cancelled waits and subscribed commits.
+        """
+        confirmed = self.describe_confirmed(origins)
+        if not (self.commits or self.cut) or (has_waited and not (self.cancelled or confirmed)):
+            return ""
+        resending = f"; the publisher may not send {confirmed} again" * bool(confirmed)
+        return f"discard the commits of {instance} that only {node} has ({self.words}{resending})"
+
     @property
     def unexplained(self) -> str:
         """What the server did that no failover explains, completing "it …"; empty where it did nothing."""

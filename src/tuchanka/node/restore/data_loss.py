@@ -103,6 +103,13 @@ def find_doubt(seen: Seen, method: Method, capabilities: Capabilities) -> Doubt 
     return doubt
 
 
+def has_waited_for_standbys(seen: Seen) -> bool:
+    """Say whether it is proven that the copy's own commits waited for standbys that never confirmed them."""
+    if seen.copy.marks and seen.copy.data:
+        return seen.copy.marks.has_waited_on(seen.copy.data.timeline)
+    return not seen.accepts_loss and seen.needed_standbys is not None and seen.source.standbys >= seen.needed_standbys
+
+
 def decide_old_data(seen: Seen, method: Method) -> OldData:
     """Return what a rewind, a delta restore or a base backup does with the old data: keep it, if there is space."""
     room = seen.copy.room

@@ -53,6 +53,8 @@ class RestoreStep:
     commits: int = 0
     cancelled: int = 0
     """The number of commits in ``wal``, and of those that have succeeded after a cancellation."""
+    loss: str = ""
+    """The clause "discard …" if ``wal`` may have acknowledged commits; an administrator has to confirm that."""
     discards_wal: bool = False
     """Whether the step replaces a copy that has WAL beyond the fork."""
     fork: Fork | None = None
@@ -171,7 +173,9 @@ def _plan_saving_wal(seen: Seen, method: Method) -> Iterator[RestoreStep]:
     """Yield the step that saves the WAL which only this copy has, if the method discards any."""
     if wal := data_loss.find_discarded_wal(seen, method):
         step = RestoreStep("save-wal", seen.instance, wal.description, wal=wal)
-        yield replace(step, commits=seen.tail.commits, cancelled=seen.tail.cancelled)
+        has_waited = data_loss.has_waited_for_standbys(seen)
+        loss = seen.tail.describe_loss(seen.instance, seen.node, seen.source.origins, has_waited=has_waited)
+        yield replace(step, commits=seen.tail.commits, cancelled=seen.tail.cancelled, loss=loss)
 
 
 def _refuse_unknown_size(seen: Seen, primaries: list[str]) -> None:

@@ -229,8 +229,12 @@ class Restorer(ABC):
                 self.failed_methods[name].add(method)
             steps, began = await self.plan(), time.monotonic()
 
+    def confirm_losses(self, steps: Steps) -> None:  # noqa: B027 - an unattended plan has refused such losses
+        """Raise ``NotConfirmed`` unless the administrator accepts the ``loss`` of each step."""
+
     async def _attempt(self, steps: Steps) -> dict[str, str]:
         """Carry out the steps until a method fails, and return instance → failed method."""
+        self.confirm_losses(steps)
         methods = {step.instance: step.action for step in steps if step.action in METHODS}
         last_start = [step for step in steps if step.action in {"start-cluster", "clean-up"}][-1:]
         for step in steps:

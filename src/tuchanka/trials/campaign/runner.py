@@ -12,11 +12,13 @@ from datetime import UTC, datetime
 from tuchanka.base.durations import format_duration
 from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.base.waiting import together
+from tuchanka.cluster.consent import ACCEPTED, Loss, require_consent
 from tuchanka.cluster.contract.stack import primary_of, stack_of
 from tuchanka.cluster.deployment.folder import topology_at
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.health import list_problems
+from tuchanka.cluster.logical_slots import find_slot_losses
 from tuchanka.manage.adopt.drills import prepare_heartbeat
 from tuchanka.manage.install import pipeline
 from tuchanka.manage.operations.up import bring_up
@@ -66,25 +68,40 @@ async def run_campaign(deployment: Deployment, todo: Todo, history: History, pro
     """Run the trials; their results are in the history.
 
     Raises:
+        LossNotConfirmed: drills on servers may lose logical slots or commits; no trial has begun.
         TuchankaError: a cluster could not be brought up, not even from its snapshot; the others went on to the end.
     """
     names = dict.fromkeys(one.cluster for one in todo.trials)
     clusters = tuple(deployment.topology.cluster(name) for name in names)
     # A command that was killed in the middle of a fault has left it. What is of no concern here is not switched on.
     if isinstance(deployment, Lab):
-        with progress.step("heal", "everything"):
+        with progress.step("heal", "everything"), ACCEPTED.set(None):
             await heal_lab(deployment, [machine.name for machine in deployment.machines_of(clusters)])
+    else:
+        await _require_consent_to_drills(deployment, clusters)
     for cluster in clusters if deployment.topology.adopted else ():
         with progress.step("heartbeat database", cluster.name):
             await together(*(prepare_heartbeat(deployment, cluster, instance) for instance in cluster.instances))
     history.add(await run_started(deployment, clusters, todo.command))
     history.add(todo.objectives.to_event(time.monotonic(), todo.application.kind if todo.application else ""))
     campaign = _Campaign(deployment, todo, history, progress, clusters)
-    await together(*(campaign.work_through(cluster) for cluster in clusters))
+    with ACCEPTED.set(None):
+        await together(*(campaign.work_through(cluster) for cluster in clusters))
     if campaign.given_up:
         raise campaign.given_up[0]
     if not campaign.undone or campaign.is_time_over:
         history.add(RunCompleted(time.monotonic()))
+
+
+async def _require_consent_to_drills(servers: Deployment, clusters: Sequence[Cluster]) -> None:
+    """Raise ``LossNotConfirmed`` for the logical slots and the commits that the failovers of drills may lose."""
+    losses: list[Loss] = []
+    for instance in (instance for cluster in clusters for instance in cluster.instances):
+        losses += await find_slot_losses(servers, [instance], instance.nodes)
+        if not instance.synchronous:
+            action = f"discard any commits that a failover of {instance.name} loses (it is asynchronous)"
+            losses += [Loss("commits", instance.name, instance.home, action)]
+    require_consent(losses)
 
 
 class _Slots:

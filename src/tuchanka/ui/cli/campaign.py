@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import asdict, replace
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from random import SystemRandom
 from typing import Annotated
@@ -16,10 +17,12 @@ from rich.table import Table
 from tuchanka.api.checking import refuse_errors
 from tuchanka.api.injecting import explain_unavailable, require_available
 from tuchanka.api.opening import is_built_from, load_topology, locate_lab, lock_deployment, lock_lab, select_clusters
+from tuchanka.api.operating import run_with_consent
 from tuchanka.api.running import run
 from tuchanka.base.durations import format_duration
 from tuchanka.base.errors import InputError
 from tuchanka.base.files import write_atomically
+from tuchanka.cluster.consent import ACCEPTED
 from tuchanka.cluster.contract.stack import journal_rules
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress
@@ -198,7 +201,7 @@ def try_faults(
 
     Example: [bold]tuchanka test tuchanka2 --fault power-off --rounds 5[/]
     """
-    topology, _ = load_topology(call_of(context))
+    topology, _ = load_topology(call_of(context, yes=bool(yes)))
     refuse_errors(call_of(context), topology, existing=is_built_from(call_of(context), topology))
     application, objectives = application_of(probe, client), objectives_of(max_outage, max_lost)
     if resume_:
@@ -325,10 +328,7 @@ def _left_of(folder: Path, topology: Topology, application: Application | None, 
 def _carry_out(context: typer.Context, todo: Todo, folder: Path, *, plan: bool = False) -> bool:
     """Run the trials, after printing their ``plan`` if asked, and write the report; return whether all passed."""
     on_servers = load_topology(call_of(context))[0].on_servers
-    with (
-        lock_deployment(call_of(context)) if on_servers else lock_lab(call_of(context), create=True) as deployment,
-        TerminalProgress() as progress,
-    ):
+    with lock_deployment(call_of(context)) if on_servers else lock_lab(call_of(context), create=True) as deployment:
         if on_servers:  # by what all administrators share
             drills.refuse_forbidden(deployment.topology, todo.options.faults, datetime.now(UTC))
         if plan and todo.trials and not settings(context).json:
@@ -337,7 +337,8 @@ def _carry_out(context: typer.Context, todo: Todo, folder: Path, *, plan: bool =
             )
         clusters = select_clusters(deployment.topology, list(todo.options.clusters))
         if todo.trials and isinstance(deployment, Lab):
-            run(_make(deployment, clusters, progress))
+            with TerminalProgress() as progress:
+                run(_make(deployment, clusters, progress))
         time_left = todo.options.duration_s and todo.options.duration_s - todo.used_s
         with History(folder / FILE) as history, on_the_page(context, folder, duration_s=time_left):
             # The report draws the clusters, and it is needed to repeat the run.
@@ -348,7 +349,7 @@ def _carry_out(context: typer.Context, todo: Todo, folder: Path, *, plan: bool =
                     history.add(Clock(time.monotonic(), time.time()))
                     if not is_resumed:
                         history.add(to_event(time.monotonic(), todo.options, todo.trials, todo.command))
-                    run(run_campaign(deployment, todo, history, progress))
+                    run_with_consent(call_of(context), partial(run_campaign, deployment, todo, history))
                 else:
                     history.add(RunCompleted(time.monotonic()))
             except KeyboardInterrupt as interrupt:
@@ -396,7 +397,7 @@ def patience(
     if wanted and wanted.habits:
         hint = "give only a rate, or use 'tuchanka test'"
         raise InputError("patience runs no habits", where="--load", hint=hint, code="invalid-load")
-    with lock_lab(call_of(context)) as lab, TerminalProgress() as progress:
+    with lock_lab(call_of(context)) as lab, TerminalProgress() as progress, ACCEPTED.set(None):
         chosen = lab.topology.cluster(cluster)
         folder = out if resume and out else new_folder(out, "patience")
         folder.mkdir(parents=True, exist_ok=True)

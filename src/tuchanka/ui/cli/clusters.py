@@ -13,7 +13,7 @@ from tuchanka.api.running import run
 from tuchanka.cluster.contract.restore import PlannedStep
 from tuchanka.manage.operations import up
 from tuchanka.ui.cli.context import call_of
-from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.options import AcceptLoss, settings
 from tuchanka.ui.cli.output import show, show_json
 from tuchanka.ui.cli.progress import MaxRate, TerminalProgress
 
@@ -26,7 +26,7 @@ def restore(
     ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show the steps and their reasons.")] = False,
     force: Annotated[bool, typer.Option("--force", help="Overwrite data even if it may be the only copy.")] = False,
-    yes: Annotated[bool, typer.Option("--yes", help="Accept the proposed new primary without confirmation.")] = False,
+    yes: AcceptLoss = False,
     from_archive: Annotated[
         bool,
         typer.Option("--from-archive", help="Recover a cluster that has lost all its data from the WAL archive."),
@@ -97,9 +97,7 @@ cluster_app = typer.Typer(no_args_is_help=True, help="Start and stop whole clust
 def cluster_start(
     context: typer.Context,
     cluster: Annotated[str, typer.Argument(help="The name of a cluster.")],
-    yes: Annotated[
-        bool, typer.Option("--yes", help="Start without confirmation, even if commits may be lost.")
-    ] = False,
+    yes: AcceptLoss = False,
 ) -> None:
     """Start a cluster on every node, and wait until it is healthy; a lab's machines are powered on."""
     start_cluster(call_of(context, yes=yes), cluster)

@@ -12,6 +12,7 @@ from tuchanka.api.running import run
 from tuchanka.cluster.contract.fence import DeviceAnswer
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.logical_slots import find_slot_losses
 from tuchanka.manage.operations import fence as fencing
 from tuchanka.measure.events.journal import Fencing
 from tuchanka.ui.cli.context import call_of
@@ -81,13 +82,16 @@ def _fence(context: typer.Context, deployment: Deployment, node: str, *, yes: bo
 
 
 def _cost(deployment: Deployment, primaries: tuple[str, ...], node: str) -> str:
-    """Return the prompt's clause on the primaries and the outage that fencing costs; empty without primaries."""
+    """Return the prompt's clause on a fencing's primaries, outage and losses; empty without primaries."""
     if not primaries:
         return ""
     cluster = deployment.topology.cluster_of(node)
     predicted = stack_of(cluster).predict(deployment.topology, cluster, "failover")
     about = f", a write outage of about {predicted.seconds:.0f} s" if predicted else ""
-    return f", which has the primary of {', '.join(primaries)}{about}"
+    instances = [*map(cluster.instance, primaries)]
+    losses = [f"; this may lose the last commits of {held.name}" for held in instances if not held.synchronous]
+    losses += (f"; this will {loss.action}" for loss in run(find_slot_losses(deployment, instances, [node])))
+    return f", which has the primary of {', '.join(primaries)}{about}{''.join(losses)}"
 
 
 def _as_data(seen: Fencing | None) -> dict[str, Any] | None:

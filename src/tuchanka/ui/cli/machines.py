@@ -29,7 +29,7 @@ from tuchanka.manage.operations import power
 from tuchanka.trials.faults.injection import heal_all
 from tuchanka.trials.faults.marks import forget
 from tuchanka.ui.cli.context import Clusters, Targets, call_of
-from tuchanka.ui.cli.options import Yes, settings
+from tuchanka.ui.cli.options import AcceptLoss, Yes, settings
 from tuchanka.ui.cli.output import show, show_json, show_result, sure
 from tuchanka.ui.cli.progress import TerminalProgress
 
@@ -41,6 +41,7 @@ def up(
         Literal["create", "install", "setup"] | None,
         typer.Option(help="Stop after this stage (labs only).", show_default="healthy"),
     ] = None,
+    yes: AcceptLoss = False,
 ) -> None:
     """Create, start or repair clusters until they are healthy.
 
@@ -50,7 +51,7 @@ def up(
     if until:
         build_lab(call_of(context), clusters, stages[until])
     else:
-        bring_up_clusters(call_of(context), clusters)
+        bring_up_clusters(call_of(context, yes=yes), clusters)
 
 
 def image(

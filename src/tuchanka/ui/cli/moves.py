@@ -10,7 +10,7 @@ import typer
 from rich.text import Text
 
 from tuchanka.api.opening import locate_lab, lock_deployment, open_as_deployed
-from tuchanka.api.operating import run_planned_work
+from tuchanka.api.operating import run_with_consent
 from tuchanka.api.running import run
 from tuchanka.base.sizes import size
 from tuchanka.base.waiting import truth, wait_until
@@ -167,7 +167,7 @@ def _hand(context: typer.Context, what: str, budget: float, *, back: bool, yes: 
     """Cut a move over to its target, or ``back`` to its source, within ``budget`` seconds, and print the result."""
     call = call_of(context, yes=yes)
     with lock_deployment(call) as deployment:
-        done = run_planned_work(
+        done = run_with_consent(
             call, partial(moving.cut_over, deployment, what, budget, back=back, take_vip=take_vip)
         )
     if done.handed is None:

@@ -8,19 +8,19 @@ import typer
 
 from tuchanka.api.deployment import Output, open_for_command
 from tuchanka.api.opening import lock_deployment
-from tuchanka.api.operating import run_planned_work
+from tuchanka.api.operating import run_with_consent
 from tuchanka.api.running import run
 from tuchanka.cluster.contract.operate import Switch
 from tuchanka.manage.operations.outage import Gap, Watched
 from tuchanka.manage.operations.standby import put_in_standby, set_maintenance, take_out_of_standby
 from tuchanka.postgres.prewarm import PREWARM_S
 from tuchanka.ui.cli.context import call_of
-from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.options import AcceptLoss, settings
 from tuchanka.ui.cli.output import show, show_json, show_result
 from tuchanka.ui.cli.progress import TerminalProgress
 
 Node = Annotated[str, typer.Argument(help="The name of a node.")]
-LoseSlots = Annotated[bool, typer.Option("--yes", help="Don't ask before a failover slot is lost.")]
+LoseSlots = Annotated[bool, typer.Option("--yes", help="Don't ask before a logical slot is lost.")]
 
 
 def switchover(
@@ -88,7 +88,7 @@ def standby(context: typer.Context, node: Node, yes: LoseSlots = False) -> None:
     """
     call = call_of(context, yes=yes)
     with lock_deployment(call) as deployment:
-        state = run_planned_work(
+        state = run_with_consent(
             call, partial(put_in_standby, deployment, deployment.topology.cluster_of(node), node)
         )
     primaries = {instance.name: instance.primary for instance in state.instances}
@@ -97,15 +97,15 @@ def standby(context: typer.Context, node: Node, yes: LoseSlots = False) -> None:
     show_result(context, {"node": node, "standby": True, "primaries": primaries}, line)
 
 
-def unstandby(context: typer.Context, node: Node) -> None:
+def unstandby(context: typer.Context, node: Node, yes: AcceptLoss = False) -> None:
     """End a node's standby mode, and wait until the cluster is healthy.
 
     Example: [bold]tuchanka unstandby tuchanka2a[/]
     """
-    with lock_deployment(call_of(context)) as deployment:
+    call = call_of(context, yes=yes)
+    with lock_deployment(call) as deployment:
         cluster = deployment.topology.cluster_of(node)
-        with TerminalProgress() as progress:
-            state = run(take_out_of_standby(deployment, cluster, node, progress))
+        state = run_with_consent(call, partial(take_out_of_standby, deployment, cluster, node))
     primaries = {instance.name: instance.primary for instance in state.instances}
     line = f"{node} has left standby mode, {cluster.name} is healthy"
     show_result(context, {"node": node, "standby": False, "primaries": primaries}, line)

@@ -19,6 +19,7 @@ PLACES = (Path(__file__).parents[2] / "docs", Path(__file__).parents[4] / "docs"
 MANUAL = next((one for one in PLACES if one.is_dir()), Path("docs"))
 UNITS = {"h": 3600, "m": 60, "s": 1, "": 1}
 
+AcceptLoss = Annotated[bool, typer.Option("--yes", help="Don't ask before commits or logical slots are discarded.")]
 Yes = Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")]
 Out = Annotated[
     Path | None, typer.Option(help="A new directory for the report.", show_default="named by date and time")

@@ -8,11 +8,11 @@ from typing import Annotated
 import typer
 
 from tuchanka.api.opening import lock_deployment
-from tuchanka.api.operating import run_planned_work
+from tuchanka.api.operating import run_with_consent
 from tuchanka.api.running import run
 from tuchanka.base.errors import InputError
 from tuchanka.cluster.contract.stack import stack_of
-from tuchanka.cluster.logical_slots import describe_slot_losses
+from tuchanka.cluster.logical_slots import find_slot_losses
 from tuchanka.machines.systems.system import Change
 from tuchanka.manage.operations import update as rolling_update
 from tuchanka.manage.operations.outage import Gap
@@ -47,7 +47,7 @@ def update(
             others = run(rolling_update.plan_others(deployment, chosen, included, progress, reboot=reboot))
         if not dry_run:
             work = partial(rolling_update.update_cluster, deployment, chosen, nodes, others=others, reboot=reboot)
-            gaps = run_planned_work(call, work)
+            gaps = run_with_consent(call, work)
         asked = dict.fromkeys((*(node.name for node in chosen.nodes), *included, *others))
         due = run(rolling_update.find_reboots_due(deployment, [*asked]))
     planned = nodes | others
@@ -105,10 +105,10 @@ def reboot(
             cluster = topology.cluster_of(node)
             if dry_run:
                 run(stack_of(cluster).plan_absence(deployment, cluster, node))
-                for line in run(describe_slot_losses(deployment, cluster.instances, [node])):
-                    call.frontend.warn(line)
+                for loss in run(find_slot_losses(deployment, cluster.instances, [node])):
+                    call.frontend.warn(f"this would {loss.action}")
             else:
-                gaps = run_planned_work(call, partial(rolling_update.reboot_node, deployment, cluster, node))
+                gaps = run_with_consent(call, partial(rolling_update.reboot_node, deployment, cluster, node))
         elif topology.machine(node) != topology.witness:
             raise InputError(
                 "is neither a node nor the witness",

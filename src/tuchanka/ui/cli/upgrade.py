@@ -9,7 +9,7 @@ import typer
 from rich.text import Text
 
 from tuchanka.api.opening import lock_deployment
-from tuchanka.api.operating import run_planned_work
+from tuchanka.api.operating import run_with_consent
 from tuchanka.api.running import run
 from tuchanka.cluster.deployment.folder import version_key
 from tuchanka.cluster.deployment.model import Deployment
@@ -85,8 +85,9 @@ def _by_link(
         line = f"{name} can be upgraded from {old} to {to}, on {plan.upgrade.node}"
         show_result(context, {"instance": name, "from": old, "to": to}, line)
         return
+    losses = f"; this loses the {' and the '.join(plan.lost)}" if plan.lost else ""
     try:
-        sure(NO_WAY_BACK.format(name=name, old=old, new=to), yes=yes or plan.upgrade.begun)
+        sure(NO_WAY_BACK.format(name=name, old=old, new=to) + losses, yes=yes or plan.upgrade.begun)
     except BaseException:
         run(upgrading.drop_link(deployment, plan))
         raise
@@ -105,7 +106,7 @@ def _by_link(
 def _online(context: typer.Context, deployment: Deployment, request: UpgradeRequest) -> None:
     """Upgrade by logical replication and print the result; exit with status 1 if data differs or was lost."""
     began, name = time.monotonic(), request.instance.name
-    done = run_planned_work(call_of(context), partial(upgrading.upgrade_online, deployment, request))
+    done = run_with_consent(call_of(context), partial(upgrading.upgrade_online, deployment, request))
     (_, handed), gap = done.result, done.gap
     took = round(time.monotonic() - began, 1)
     if settings(context).json:

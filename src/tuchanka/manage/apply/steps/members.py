@@ -124,6 +124,10 @@ class LeaveCluster(MachineStep):
     summary = "switch all primaries over, and leave the cluster"
 
     @override
+    def list_vacated_nodes(self, instance: str) -> Collection[str]:
+        return [self.machine]
+
+    @override
     def concerns(self, cluster: Cluster) -> bool:
         return cluster.name == self.cluster
 

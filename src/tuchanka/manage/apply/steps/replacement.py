@@ -13,7 +13,7 @@ from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.stack import find_primary_node, stack_of
 from tuchanka.cluster.deployment.folder import keep_topology
 from tuchanka.cluster.deployment.model import Deployment, needed_by
-from tuchanka.cluster.logical_slots import wait_for_node_slots
+from tuchanka.cluster.logical_slots import check_slots_before_absence
 from tuchanka.cluster.recording import record_shared
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.acting import copies, machines
@@ -152,9 +152,7 @@ class MovePrimaries(ReplacementStep):
                 deployment = await replacer.view_candidates(primary)
                 cluster = deployment.topology.cluster(self.replacement.cluster)
                 await up.wait_healthy(deployment, cluster, progress)
-                if instance.failover_slots:
-                    with progress.step("slots", primary) as note:
-                        await wait_for_node_slots(deployment, cluster, primary, note)
+                await check_slots_before_absence(deployment, cluster, [primary], progress)
                 await switch_over(deployment, cluster, cluster.instance(instance.name), progress, measure=False)
                 await up.wait_healthy(deployment, cluster, progress)
 

@@ -5,7 +5,7 @@ from tuchanka.base.waiting import UNLIMITED_S
 from tuchanka.cluster.contract.operate import Absence, Unfinished
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
-from tuchanka.cluster.logical_slots import wait_for_node_slots
+from tuchanka.cluster.logical_slots import check_slots_before_absence
 from tuchanka.stacks.common.server_progress import watch_servers
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate import control, switchover
@@ -66,9 +66,7 @@ async def plan_absence(deployment: Deployment, cluster: Cluster, node: str) -> A
     async def leave(progress: Progress) -> None:
         by = before
         if not by.state.node(node).standby:
-            if any(instance.failover_slots for instance in cluster.instances):
-                with progress.step("slots", node) as note:
-                    await wait_for_node_slots(deployment, cluster, node, note)
+            await check_slots_before_absence(deployment, cluster, [node], progress)
             await _hand_over(deployment, cluster, node, by.state, progress)
             by = await control.contact_for_standby(deployment, cluster, node)
         with progress.step("standby", node) as note:

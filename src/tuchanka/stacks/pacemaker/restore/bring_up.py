@@ -1,10 +1,11 @@
 """From any state of a lab whose machines are set up to healthy clusters."""
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from functools import partial
 
 from tuchanka.base.errors import DeadlineExceeded
 from tuchanka.base.waiting import together, wait_until
+from tuchanka.cluster.consent import require_consent
 from tuchanka.cluster.contract.restore import PlannedStep
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
@@ -134,14 +135,16 @@ async def restore_all(
     """
     done: dict[str, tuple[PlannedStep, ...]] = {}
 
-    async def restore_node(name: str) -> None:
-        restore = await RemoteRestorer(deployment, cluster, name, force=force).offer()
-        done[name] = restore.steps
-        await restore.carry_out(progress)
+    async def restore_nodes(names: Iterable[str]) -> None:
+        restorers = [RemoteRestorer(deployment, cluster, name, force=force) for name in names]
+        plans = dict(zip(restorers, await together(*(restorer.plan() for restorer in restorers)), strict=True))
+        require_consent(loss for restorer, steps in plans.items() for loss in restorer.list_losses(steps))
+        done.update({restorer.node: tuple(map(restorer.publish, steps)) for restorer, steps in plans.items()})
+        await together(*(restorer.run(steps, progress) for restorer, steps in plans.items()))
 
-    await together(*(restore_node(name) for name in nodes_down(state) if name not in away))
+    await restore_nodes(name for name in nodes_down(state) if name not in away)
     for name in await find_nodes_to_restore(deployment, cluster, {*done, *away}):
-        await restore_node(name)
+        await restore_nodes([name])
     return done
 
 

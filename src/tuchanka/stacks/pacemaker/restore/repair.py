@@ -5,6 +5,7 @@ from dataclasses import replace
 from functools import partial
 
 from tuchanka.base.waiting import wait_until
+from tuchanka.cluster.consent import Loss, require_consent
 from tuchanka.cluster.contract.restore import PlannedStep, Restore
 from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.model import Deployment
@@ -36,6 +37,7 @@ from tuchanka.stacks.pacemaker.operate.control import (
     wait_healthy,
 )
 from tuchanka.stacks.pacemaker.render.files import node_settings
+from tuchanka.stacks.pacemaker.render.rejoin import count_needed_standbys
 from tuchanka.stacks.pacemaker.restore import bans
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.types import Cluster
@@ -63,6 +65,11 @@ class RemoteRestorer(Restorer):
         names = [instance] if instance else []
         super().__init__(deployment.machine(node), node_settings(cluster, node), names, force=force)
         self.deployment, self.cluster = deployment, cluster
+        self.instances = tuple(
+            replace(kept, needed_standbys=count_needed_standbys(instance), accepts_loss=instance.accept_loss)
+            for kept in self.instances
+            for instance in [cluster.instance(kept.name)]
+        )
         self.banned: set[str] = set()
         """The instances that a recovery had banned from the node; a second plan bans them again."""
 
@@ -72,6 +79,16 @@ class RemoteRestorer(Restorer):
         for name in (name for name in self.banned if self.failed_methods.get(name)):
             await bans.ban_copies(self.deployment, self.cluster, name, [self.node], ignore_note)
         return await super().plan()
+
+    def list_losses(self, steps: Steps) -> list[Loss]:
+        """Return the losses of the steps that need the user's consent; ``force`` is that consent."""
+        return [
+            Loss("commits", step.instance, self.node, step.loss) for step in steps if step.loss and not self.force
+        ]
+
+    def confirm_losses(self, steps: Steps) -> None:
+        """Raise ``LossNotConfirmed`` if the steps discard acknowledged commits without the user's consent."""
+        require_consent(self.list_losses(steps))
 
     async def offer(self) -> Restore:
         """Plan the node's restore, and return the steps for display with the function that carries them out."""
