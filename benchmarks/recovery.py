@@ -56,7 +56,7 @@ def measure_recovery(lab: RealLab) -> dict[str, str]:
         by_hand = timed(lambda: lab.execute(home, *script, seconds=LONG_S))
         lab.execute(home, "rm", "-r", f"/{DATA}.hand")
         began = time.time()
-        done = lab.run("archive", "restore", INSTANCE, "--at", target, "--yes", seconds=LONG_S)
+        done = lab.run("archive", "restore", INSTANCE, "--at", target, "--keep-serving", "--yes", seconds=LONG_S)
         ended = time.time()
     finally:
         client.stop()

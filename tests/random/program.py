@@ -50,6 +50,15 @@ class Place(Servers):
         role = (await self.read_roles(None, None, instance))[NODE]  # type: ignore[arg-type]
         return Copy(NODE, role, role == "standby", None, None, None, None, None)
 
+    async def plan_cold_start(self, *_: object) -> None:
+        """A single server leaves no choice."""
+
+    async def restore_all(self, lab: Lab, cluster: Cluster, *_: object, **__: object) -> tuple[()]:
+        for instance in cluster.instances:
+            if not await pg_ctl.port(self.node, instance.paths):
+                await pg_ctl.start(self.node, instance.paths)
+        return ()
+
     def plan_swap(self, lab: Lab, cluster: Cluster, refills: Sequence[Refill], away: Sequence[str]) -> Swap:
         assert not away
         (copy,) = refills

@@ -226,9 +226,7 @@ class History:
             raise Wrong(f"a recovery with a healthy repository has failed: {last_line(done)}")
         if done.returncode and not re.search("Permission denied|could not be archived", done.stderr):
             raise Wrong(f"the error does not name the outage: {last_line(done)}")
-        if done.returncode:
-            self._start_again()
-        else:
+        if not done.returncode:
             self.compare_recovered(expected.contents, expected.source, port=0 if is_in_place else COPY_PORT)
             self.contents = set(expected.contents) if is_in_place else self.contents
         if not is_in_place and self.command("discard", INSTANCE, "one").returncode:
@@ -245,11 +243,6 @@ class History:
         return (
             moment.timeline == self.moments[-1].timeline or not self.hands.run("sh", "-c", f"ls {pattern}").returncode
         )
-
-    def _start_again(self) -> None:
-        """Start the old data, as 'tuchanka restore' does after a failed recovery."""
-        start = f"{PROGRAMS}/pg_ctl start -D {CONFIG} -w -s -l /dev/null"
-        self.shell(f"[ ! -e {DATA}.rewinding ]; {PROGRAMS}/pg_ctl status -D {DATA} || {start}")
 
     def _compare(self, expected: frozenset[str], port: int = 0) -> None:
         found = set(self.sql(LOOK, port=port).splitlines())

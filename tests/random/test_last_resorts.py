@@ -1,6 +1,7 @@
 """Second faults that the search for bad days reaches only by luck."""
 
 import os
+import re
 from collections.abc import Iterator
 
 import pytest
@@ -88,3 +89,18 @@ def test_a_total_loss_is_recovered_up_to_a_gap_in_the_archive_only_by_force(site
     assert not outcome.status, outcome.output
     assert "where the archive has a gap" in outcome.confirmations[0]
     assert site.ask(site.find_primary(), ROWS) == "1"
+
+
+def test_a_recovery_stops_the_clients_first_and_serves_again_if_its_build_fails(site: PlainSite) -> None:
+    target = site.ask(PRIMARY, "insert into near values (1)", "select clock_timestamp()::text")
+    site.ask(PRIMARY, "insert into near values (2)")
+    for bundle in (site.folder / "shared/archive").rglob("bundle/1"):
+        bundle.unlink()
+
+    outcome = site.tuchanka("archive", "restore", site.instance.name, "--at", target)
+
+    assert outcome.status == 3, outcome.output
+    assert re.search(r"(?s)✓ stop .*✗ refill .*✓ resume", outcome.output), outcome.output
+    assert "stopped servers" not in outcome.error
+    wait_for(site.is_synchronous, "a synchronous pair")
+    assert site.ask(site.find_primary(), "insert into near values (3)", ROWS) == "1 2 3"

@@ -76,7 +76,7 @@ def test_a_damaged_backup_is_passed_over_recorded_and_replaced(pair: RealLab) ->
     pair.execute("witness", "find", REPOSITORY, "-path", f"*/{label}/bundle/1", "-delete")
     target, started = have_accident(pair), pair.sql(pair.primary, STARTED)
     for options in ((), ("--in-place",)):
-        pair.refuse(*RESTORE, target, "--backup", label, *options, code="backup-damaged")
+        pair.refuse(*RESTORE, target, "--backup", label, "--keep-serving", *options, code="backup-damaged")
     assert (pair.sql(pair.primary, STARTED), pair.is_healthy()) == (started, True)
     pair.run(*RESTORE, target, "--in-place", seconds=UP_S)
     assert_recovered(pair)
@@ -112,17 +112,18 @@ def test_an_inspected_copy_takes_over_with_its_tablespaces(pair: RealLab) -> Non
 
 def test_a_recovery_that_fails_after_the_stop_leaves_the_old_data_to_go_on_with(pair: RealLab) -> None:
     target = have_accident(pair)
-    histories = ("sh", "-c", f"ls /{DATA}/pg_wal | grep history")
-    before = pair.execute(NODES[1], *histories, status=None)
+    started = pair.sql(pair.primary, STARTED)
     bundles = f"find {REPOSITORY} -path '*/backup/*' -name bundle"
     pair.execute("witness", "sh", "-c", f"{bundles} -exec chmod 000 {{}} +")
     try:
-        failed = pair.run(*RESTORE, target, "--stop-clients", status=3, seconds=UP_S)
+        failed = pair.run(*RESTORE, target, status=3, seconds=UP_S)
     finally:
         pair.execute("witness", "sh", "-c", f"{bundles} -prune -exec chmod 750 {{}} +")
-    assert f"tuchanka restore {CLUSTER}" in failed.stderr
-    assert pair.execute(NODES[1], *histories, status=None) == before, "the standby has taken over"
-    pair.run("restore", CLUSTER, "--yes", seconds=UP_S)
+    assert "✓ resume" in failed.stderr, failed.stderr
+    assert pair.sql(pair.primary, STARTED) != started
+    pair.sql(pair.primary, "update orders set id = id")
+    assert "stopped servers" not in pair.run("status", status=None).stdout + failed.stderr
+    pair.run("restore", CLUSTER, seconds=UP_S)  # it deletes a begun copy
     wait_for(pair.is_healthy, "health", every=2)
     assert [pair.sql(node, ORDERS) for node in NODES] == ["-1", "-1"]
     pair.run("archive", "verify", status=None)  # it withdraws the entries of the backups that are whole

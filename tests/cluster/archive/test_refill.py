@@ -70,7 +70,7 @@ def test_the_timeline_that_an_interrupted_recovery_has_begun_is_still_new(is_rec
 @pytest.mark.parametrize(
     ("place", "target", "stops_clients", "order", "risk"),
     [
-        (PLACE, EARLIER, False, (True, False), ", including the commits during the recovery [^;]*"),
+        (PLACE, EARLIER, False, (True, False), ", including the commits during the recovery"),
         (PLACE, EARLIER, True, (False, False), "; shop does not serve [^;]*"),
         (PLACE, LATEST, False, (False, True), "; shop does not serve [^;]*"),
         (None, EARLIER, False, (False, True), ", including .* does not serve .* on a is overwritten.*"),
@@ -84,6 +84,20 @@ def test_a_copy_is_built_or_verified_before_the_service_or_the_data_is_at_risk(
     planned = order_steps(replace(PLANNED, place=place), target, options, make_state("a", "streaming"), copies)
     assert (planned.is_built_first, planned.is_verified, planned.refill.alone) == (*order, target == LATEST)
     assert re.fullmatch(risk, planned.discards)
+
+
+@pytest.mark.parametrize(
+    ("options", "target", "stops"),
+    [
+        (RecoveryOptions(), EARLIER, True),
+        (RecoveryOptions(), replace(LATEST, timeline=1), True),
+        (RecoveryOptions(archive_path="/other"), LATEST, True),
+        (RecoveryOptions(), LATEST, False),
+        (RecoveryOptions(stops_clients=False), EARLIER, False),
+    ],
+)
+def test_clients_stop_at_the_confirmation_if_their_commits_would_be_discarded(options, target, stops):
+    assert options.settle_stop(target).stops_clients is stops
 
 
 def test_a_second_copy_needs_a_reserve_on_every_disk():

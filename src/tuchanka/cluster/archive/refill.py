@@ -5,6 +5,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import Self
 
 from tuchanka.base.errors import InputError, RestoreRefused
 from tuchanka.base.runner import Runner
@@ -31,11 +32,19 @@ NO_RESPONSE = 2
 
 @dataclass(frozen=True, slots=True)
 class RecoveryOptions:
-    """The administrator's choices: another deployment's archive, a stop at once, and no second copy."""
+    """The administrator's choices: another deployment's archive, a stop at once, and no second copy.
+
+    If ``stops_clients`` is ``None``, the target decides; see ``settle_stop``.
+    """
 
     archive_path: str = ""
-    stops_clients: bool = False
+    stops_clients: bool | None = None
     is_in_place: bool = False
+
+    def settle_stop(self, target: Target) -> Self:
+        """Return the options with ``stops_clients`` decided: by default, stop if further commits would be lost."""
+        keeps_new_commits = replace(target, backup="") == LATEST and not self.archive_path
+        return replace(self, stops_clients=not keeps_new_commits) if self.stops_clients is None else self
 
 
 DEFAULT_OPTIONS = RecoveryOptions()
@@ -258,7 +267,7 @@ def order_steps(
         is_verified=not is_built_first and (keeps_serving or overwrites_data),
     )
     if keeps_serving and target.kind != "latest":
-        lost = ", including the commits during the recovery (--stop-clients stops the clients at once)"
+        lost = ", including the commits during the recovery"
         copy = replace(copy, discards=copy.discards + lost)
     return replace(copy, discards="; ".join((copy.discards, *_describe_risks(copy, state, copies))))
 

@@ -23,12 +23,16 @@ from tuchanka.topology.instance import Instance
 
 @dataclass(slots=True)
 class Refiller:
-    """The recovery of an ``instance``, which has only the nodes that answer."""
+    """The recovery of an ``instance``, which has only the nodes that answer.
+
+    Until it ``has_touched_data``, the instance can be started again as it was.
+    """
 
     deployment: Deployment
     instance: Instance
     planned: PlannedRefill
     warnings: list[str] = field(default_factory=list)
+    has_touched_data: bool = False
     _built: Recovered | None = None
 
     @property
@@ -71,6 +75,7 @@ class Refiller:
                 self.planned, point=await resolve_target(machine, instance.paths, self._point.target, note)
             )
         recovered = await self.build(note) if self.planned.place else None
+        self.has_touched_data = True
         if source:
             await ownership.switch_archive(self.deployment, instance, source)
         if recovered and self.planned.place:

@@ -23,6 +23,7 @@ from tuchanka.machines.base import make_ready
 from tuchanka.manage.moves import record
 from tuchanka.manage.moves.engine import end_revived
 from tuchanka.manage.moves.guards import must_not_undo_hand_over
+from tuchanka.manage.operations.restore import RestorePlan, RestoreRequest, restore_copies
 from tuchanka.manage.operations.up import prepare_boot
 from tuchanka.manage.procedure.owed import note_owed
 from tuchanka.manage.procedure.tasks import Procedure, Task, carry_out
@@ -38,7 +39,8 @@ from tuchanka.topology.types import Cluster
 
 FIRST_COMMIT = "set synchronous_commit = local;\nselect from pg_current_xact_id();"
 """Marks in the WAL when the new timeline began to serve, which a later recovery to a time needs to know."""
-SECOND_COPY = "disk space for a second copy"
+BUILDING = ("disk space for a second copy", "paused healing")
+"""What a recovery holds while the instance serves."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,6 +142,7 @@ async def plan_point_in_time(
 ) -> RecoveryPlan:
     """Plan the point-in-time recovery of a whole instance; change no data."""
     cluster, path = deployment.topology.cluster_with_instance(instance.name), options.archive_path
+    options = options.settle_stop(target)
     if replace(target, backup="") != LATEST:
         must_not_undo_hand_over(record.read_all(deployment.path), instance.name, target.at)
     source = (await ownership.find_foreign_sources(deployment, [instance], [path]) if path else {}).get(instance.name)
@@ -174,7 +177,8 @@ class _Recovering:
         ]
         self.results: dict[str, Recovered] = {}
         earlier = read_entry(deployment.path, RecoveryEntry(cluster.name)).report
-        self.has_stopped = bool(earlier and earlier.has_control)
+        self.was_left_stopped = bool(earlier and earlier.has_control)
+        self.has_stopped = False
 
     def record_promotion(self, *, is_promoted: bool) -> None:
         entry = read_entry(self.deployment.path, RecoveryEntry(self.plan.cluster.name))
@@ -226,9 +230,28 @@ class _Recovering:
             report({name: replace(result, warnings=(*result.warnings, *refiller.warnings, *revived))})
 
     async def release(self) -> bool:
-        """Say whether a failure has left no stopped server and no begun copy; the next run continues such a copy."""
+        """After a failure, let clients resume if possible; say whether no stopped server and no begun copy is left.
+
+        The next run continues a begun copy.
+        """
+        is_stopped = not await self._resume_service() if self.has_stopped else self.was_left_stopped
         places = [copy.place for copy in self.plan.copies if copy.place and copy.place.kind == "recovered"]
-        return not (self.has_stopped or any(await together(*(_is_begun(self.deployment, place) for place in places))))
+        return not (is_stopped or any(await together(*(_is_begun(self.deployment, place) for place in places))))
+
+    async def _resume_service(self) -> bool:
+        """Start the instances again if they were serving, and their data is untouched; say whether they serve."""
+        deployment, cluster = self.deployment, self.plan.cluster
+        if any(refiller.has_touched_data or not refiller.planned.primary for refiller in self.refillers):
+            return False
+        cold = await stack_of(cluster).plan_cold_start(deployment, cluster, "restore", self.progress)
+        if cold and (cold.away or cold.refuse):  # only an administrator may choose among such copies
+            return False
+        with self.progress.step("resume", cluster.name):
+            await restore_copies(deployment, RestorePlan(RestoreRequest(cluster), cold), self.progress)
+        entry = read_entry(deployment.path, RecoveryEntry(cluster.name))
+        report = entry.report and replace(entry.report, holds=BUILDING, has_control=False)
+        write_entry(deployment.path, replace(entry, report=report))
+        return True
 
 
 async def _is_begun(deployment: Deployment, place: Aside) -> bool:
@@ -240,7 +263,10 @@ def _format_command(plan: RecoveryPlan) -> Words:
     paths = dict.fromkeys(f"--archive-path={source.path}" for source in plan.sources.values())
     if plan.target is None:
         return "restore", plan.cluster.name, "--from-archive", *["--force"] * plan.is_forced, *paths
-    switches = *["--stop-clients"] * plan.options.stops_clients, *["--in-place"] * plan.options.is_in_place
+    switches = (
+        "--stop-clients" if plan.options.stops_clients else "--keep-serving",
+        *["--in-place"] * plan.options.is_in_place,
+    )
     return "archive", "restore", plan.copies[0].refill.instance, *plan.target.format_options(), *switches, *paths
 
 
@@ -259,7 +285,7 @@ def describe_recovery(
     if plan.options.stops_clients:
         preparations = stop, replace(stop, name="build", act=run.prepare)
     else:
-        preparations = Task("build", run.prepare, (SECOND_COPY, "paused healing"), undo), stop
+        preparations = Task("build", run.prepare, BUILDING, undo), stop
     # Clients write again by then, so the recovery must not be repeated.
     finish = (*restore, *["--force"] * stack_of(cluster).plans_restores)
     tasks = (

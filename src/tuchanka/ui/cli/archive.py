@@ -241,8 +241,13 @@ def archive_restore(
     ] = "",
     backup: BackupLabel = "",
     stop_clients: Annotated[
-        bool, typer.Option("--stop-clients", help="Stop the instance at once, not only for the swap.")
-    ] = False,
+        bool | None,
+        typer.Option(
+            "--stop-clients/--keep-serving",
+            help="Stop the instance at once, or serve during the build and discard those commits, too.",
+            show_default="stop, unless no commit is lost",
+        ),
+    ] = None,
     in_place: Annotated[bool, typer.Option("--in-place", help="Overwrite the data; make no second copy.")] = False,
     dry_run: DryRun = False,
     yes: Yes = False,
@@ -252,7 +257,7 @@ def archive_restore(
 
     With --aside, a temporary server gets the earlier state and the instance keeps running.
 
-    Without --aside, the state is recovered beside the live data, and then replaces it.
+    Without --aside, the instance stops, and the recovered state replaces its data.
 
     Example: [bold]tuchanka archive restore krogan2 --at 2026-11-27T14:05 --aside NODE:5499[/]
     """
