@@ -60,16 +60,16 @@ def wait_for_health(lab: RealLab) -> None:
     wait_for(lab.is_healthy, "a healthy pair", every=2)
 
 
-@pytest.mark.parametrize(("unsent_rows", "is_rewound"), [(2000, False), (200_000, True)])
-def test_the_standby_takes_over(pair: RealLab, unsent_rows: int, is_rewound: bool) -> None:
+@pytest.mark.parametrize("unsent_rows", [2000, 400_000], ids=["one part", "25 MB"])
+def test_the_standby_takes_over_with_every_local_commit(pair: RealLab, unsent_rows: int) -> None:
     primary, standby = pair.primary, pair.standby
     label = read_label(pair, primary)
     write_wal(pair, primary, 200)
     pair.execute(primary, "sh", "-c", CRASH, f"insert into kept select generate_series(2, {unsent_rows})")
     wait_for(lambda: pair.sql(standby, "select pg_is_in_recovery()") == "f", "the promotion", every=0.5)
     wait_for_health(pair)
-    assert (pair.primary, read_label(pair, primary) != label) == (standby, is_rewound)
-    assert {int(pair.sql(node, "select count(*) from kept")) for node in NODES} == {1 if is_rewound else unsent_rows}
+    assert (pair.primary, read_label(pair, primary)) == (standby, label)
+    assert {int(pair.sql(node, "select count(*) from kept")) for node in NODES} == {unsent_rows}
     pair.run("archive", "verify", INSTANCE)
 
 

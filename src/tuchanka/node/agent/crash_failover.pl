@@ -4,8 +4,8 @@
 # Lets the standby of a synchronous pair take over from a primary whose crash recovery would take long.
 #
 # The recovery goes on until Pacemaker demotes the primary, so a failure here costs nothing. The standby first gets the unsent
-# end of the WAL. The timelines then fork at the crashed copy's last record, and that copy follows without a rewind. If that
-# end is too large, the standby is promoted without it, and the automatic rejoin rewinds the crashed copy.
+# end of the WAL. The timelines then fork at the crashed copy's last record, and that copy follows without a rewind. If the
+# recovery ends before the standby has all WAL, the primary stays. So no commit is lost that the recovery would keep.
 #
 # A recovery writes WAL of its own before pg_control shows its checkpoint: an OVERWRITE_CONTRECORD after an unfinished record, and
 # the checkpoint record itself. So the killed copy counts as diverged until its WAL has been read again.
@@ -16,6 +16,7 @@ use Common;
 require "$_.pl" for qw(postmaster pair);
 
 my $LONG_BYTES = 192 << 20;    # with a local SSD, this replay takes twice as long as a switchover
+my $PART_BYTES = 2 << 20;      # the keeper does nothing else while it sends a part
 my ( $BEGIN_S, $STALL_S, $ASK_S, $REREAD_S, $VALID_S, $SCORE ) = ( 30, 2, 3, 8, 30, 9000 );
 
 # postgres-watch calls this when a primary's WAL writer has ended.
@@ -27,16 +28,14 @@ sub consider {
     my $standby = ask_standby();
     my $reason  = find_obstacle( $standby, $timeline, $control->{redo}, $wal->{end} );
     return log_warning("the primary recovers in place, because $reason") if $reason;
-    my $received = $standby->{received};
-    my $has_all  = $received >= $wal->{end} || Pair::ask( $INSTANCE, "extend $timeline $received $wal->{end}", $ASK_S ) eq 'yes';
-    my $fork     = $has_all ? $wal->{end} : -d find_parent($STORAGE_NOTE) && find_last_record_end( $timeline, $received );
-    return log_warning('the primary recovers in place, because its standby lacks WAL') if !( $fork && wait_for_replay( $standby, $fork ) );
+    my ( $received, $fork ) = ( $standby->{received}, $wal->{end} );
+    my $has_all = send_wal( $timeline, $received, $fork ) && wait_for_replay( $standby, $fork );
+    return log_warning('the primary recovers in place, because its standby lacks WAL') if !$has_all;
     return if !is_recovering() || !-e $PERMIT || Pair::is_sole();
     my $note = join ' ', $control->{checkpoint}, $fork, $timeline, $fork > $received ? $fork : $received;
     return if !replace_file( $FAILOVER_NOTE, $note, 0644 ) || set_score( $standby->{node}, $SCORE );
-    my $megabytes = ( $wal->{end} - $control->{redo} ) >> 20;
-    return log_warning( "the primary has $megabytes MB of WAL to replay, so $standby->{node} takes over "
-            . ( $has_all ? 'with all WAL' : 'without the unsent end of the WAL' ) );
+    my $megabytes = ( $fork - $control->{redo} ) >> 20;
+    return log_warning("the primary has $megabytes MB of WAL to replay, so $standby->{node} takes over");
 }
 
 # The startup process begins when every process has ended that could write WAL.
@@ -71,11 +70,15 @@ sub list_logical_slots {
     return Server::run_as_owner( sub { map { m{([^/]+)$} } grep { -d && $is_logical->( read_file("$_/state") ) } glob "$DATA/pg_replslot/*" } );
 }
 
-# A standby may have received only a part of its last record.
-sub find_last_record_end {
-    my ( $timeline, $received ) = @_;
-    my $wal = Server::read_wal( $ASK_S, $timeline, format_lsn( $received - ( 1 << 20 ) ), '--end=' . format_lsn($received), '--quiet' );
-    return $wal->{verdict} eq 'end' && $wal->{end};
+# Returns whether the standby has stored the WAL between two LSNs before the recovery has ended.
+sub send_wal {
+    my ( $timeline, $start, $end ) = @_;
+    while ( $start < $end ) {
+        my $part_end = $start + $PART_BYTES < $end ? $start + $PART_BYTES : $end;
+        return 0 if !is_recovering() || Pair::ask( $INSTANCE, "extend $timeline $start $part_end", $ASK_S ) ne 'yes';
+        $start = $part_end;
+    }
+    return 1;
 }
 
 # Returns whether the standby has replayed up to an LSN, which proves that its WAL is intact. A promotion would wait, too.

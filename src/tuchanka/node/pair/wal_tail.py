@@ -21,7 +21,7 @@ from tuchanka.node.session import as_postgres
 
 LOG = logging.getLogger(__name__)
 PIECE_BYTES, MOST_BYTES, SEND_S = 128 << 10, 4 << 20, 1.0
-"""Pacemaker's messages wait behind at most one piece."""
+"""The agent has a long tail sent in parts, each within these limits. Pacemaker's messages wait behind one piece."""
 
 
 def _list_pieces(wal: Path, timeline: int, start: int, end: int) -> Iterator[tuple[Path, int, int]]:
@@ -69,6 +69,8 @@ class WalTail:
     def __init__(self, settings: Settings, election: Election, server: LocalServer) -> None:
         self.settings, self.election, self.server, self.copy = settings, election, server, election.copy
         self._range, self._received = "", b""
+        self._stored_end: tuple[int, int] | None = None
+        """The timeline and the LSN at which the last stored part of a tail ends."""
         election.other_questions |= {"standby": self._describe_own_copy, "tail": self._take_piece}
 
     def describe_standby(self) -> str:
@@ -112,9 +114,9 @@ class WalTail:
         return [] if len(self._received) < end - start or self._store(timeline, start) else None
 
     def _store(self, timeline: int, start: int) -> bool:
-        """Store only a tail that begins where the standby's own WAL ends."""
+        """Store the received part of a tail, and say whether it was stored. It has to extend the standby's WAL."""
         tail, self._received = self._received, b""
-        if (self._describe_own_copy([]) or [])[:2] != [str(timeline), str(start)]:
+        if not self._is_end_of_wal(timeline, start):
             return False
         try:
             with as_postgres():
@@ -122,5 +124,15 @@ class WalTail:
         except OSError as error:
             LOG.warning("cannot store the end of the primary's WAL: %s", error)
             return False
+        self._stored_end = timeline, start + len(tail)
         self.copy.reload_server()  # which ends the startup process's pause
         return True
+
+    def _is_end_of_wal(self, timeline: int, position: int) -> bool:
+        """Say whether the standby's WAL ends at this LSN. The server counts a stored part only after its replay."""
+        if not (standby := self._describe_own_copy([])):
+            return False
+        server_timeline, server_end = map(int, standby[:2])
+        if server_timeline != timeline or server_end > position:
+            return False
+        return server_end == position or self._stored_end == (timeline, position)

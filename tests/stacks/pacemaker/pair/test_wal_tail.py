@@ -34,13 +34,28 @@ def tail(copy: LocalCopy, monkeypatch: pytest.MonkeyPatch) -> WalTail:
         Path(data, f"pg_wal/{3:08X}{number:016X}").write_bytes(content[:SEGMENT])
     crashed, settings = LocalCopy("crashed", copy.files, copy.host), SimpleNamespace(peer="b")
     election, peer = (SimpleNamespace(copy=own, other_questions={}, ask_peer=ask_peer) for own in (crashed, copy))
-    WalTail(settings, peer, SimpleNamespace(describe_standby=lambda: f"{START} 8 feed"))
+    election.peer_server = SimpleNamespace(describe_standby=lambda: f"{START} 8 feed")
+    WalTail(settings, peer, election.peer_server)
     return WalTail(settings, election, None)
 
 
 def test_a_tail_leaves_the_standbys_own_wal_and_may_begin_a_segment(tail: WalTail):
     assert tail.send(3, START, END)
     assert read_standby() == OWN[:START] + WAL[START:END] + bytes(2 * SEGMENT - END)
+
+
+def test_a_part_may_follow_a_part_that_the_server_has_not_replayed(tail: WalTail):
+    assert tail.send(3, START, START + 100)
+    assert not tail.send(3, START + 108, END)
+    assert tail.send(3, START + 100, END)
+    assert read_standby() == OWN[:START] + WAL[START:END] + bytes(2 * SEGMENT - END)
+
+
+def test_no_part_overwrites_wal_that_the_standby_has_received_meanwhile(tail: WalTail):
+    assert tail.send(3, START, START + 100)
+    standby = tail.election.peer_server
+    standby.describe_standby = lambda: f"{START + 108} 8"
+    assert not tail.send(3, START + 100, END)
 
 
 @pytest.mark.parametrize(

@@ -10,15 +10,17 @@ sub keeper { return 'Pair::ask' => [ map { ref $_ ? join ' ', 'b', 1, $END - $_-
 sub wal    { return 'Server::read_wal' => [ map { { verdict => $_[0], end => $_ } } @_[ 1 .. $#_ ] ] }
 sub slot   { return "data/pg_replslot/$_[0]/state" => pack 'x80 L', $_[1] }
 sub stays  { return "log_warning(*; because its standby $_[0]), =" }
-my $moves = "set_score(b 9000), log_warning(*with all WAL), =, +$NOTE";
+my $moves = "set_score(b 9000), log_warning(*takes over), =, +$NOTE";
 my @heals = ( TUCHANKA_REJOIN => 'rejoin', 'rejoin/wanted' => '' );
 
 table consider => { wal( end => $END ), keeper( [ 0, 0 ] ), read_score => 1000, TUCHANKA_REJOIN => 'none', acts => 'set_score() log_warning()' },
     [ 'a standby with all WAL takes over',  $moves ],
     [ 'after it has replayed the tail',     $moves, keeper( [ 64, 64 ], 'yes', [ 64, 64 ], [ 64, 0 ] ) ],
     [ 'but not if that replay stalls',      stays('lacks WAL'), keeper( [ 64, 64 ], 'yes', [ 64, 64 ] ) ],
-    [ 'a missing tail needs the rejoin',    stays('lacks WAL'), keeper( [ 64, 72 ], 'no' ), wal( end => $END, $END - 72 ) ],
-    [ 'which rewinds',                      "set_score(b 9000), *without the unsent*, =, +$NOTE", keeper( [ 64, 72 ], 'no' ), wal( end => $END, $END - 72 ), @heals ],
+    [ 'or if the tail does not arrive',     stays('lacks WAL'), keeper( [ 64, 72 ], 'no' ), wal( end => $END, $END - 72 ), @heals ],
+    [ 'a long tail goes in parts',          $moves, keeper( [ 5 << 20, 5 << 20 ], ('yes') x 3, [ 0, 0 ] ) ],
+    [ 'each of which has to arrive',        stays('lacks WAL'), keeper( [ 5 << 20, 5 << 20 ], 'yes', 'yes', 'no', [ 0, 0 ] ) ],
+    [ 'before the recovery ends',           stays('lacks WAL'), keeper( [ 5 << 20, 5 << 20 ], ('yes') x 3, [ 0, 0 ] ), is_recovering => [ 1, 1, 0, 1 ] ],
     [ 'a short replay stays',               '=', control( 4, $END - ( 100 << 20 ) ) ],
     [ 'and so does damaged WAL',            '=', wal( broken => $END ) ],
     [ 'and the sole copy',                  '=', 'pair_kept/db.sole' => '' ],
@@ -34,9 +36,8 @@ table consider => { wal( end => $END ), keeper( [ 0, 0 ] ), read_score => 1000, 
     [ 'nor is a physical slot or a file',   $moves, slot( copy => 0 ), 'data/pg_replslot/mark' => '' ];
 
 sub note { CrashFailover::consider(); return CrashFailover::read_note() }
-table \&note => { wal( end => $END ), read_score => 1000, @heals },
-    [ 'the fork is before an unfinished record', "= 100 $END 1 " . ( $END + 64 ) . ", +$NOTE", keeper( [ -64, 0 ] ) ],
-    [ 'and before a missing tail', '= 100 ' . ( $END - 72 ) . ' 1 ' . ( $END - 64 ) . ", +$NOTE", keeper( [ 64, 72 ], 'no' ), wal( end => $END, $END - 72 ) ];
+table \&note => { wal( end => $END ), read_score => 1000 },
+    [ 'the fork is before an unfinished record', "= 100 $END 1 " . ( $END + 64 ) . ", +$NOTE", keeper( [ -64, 0 ] ) ];
 
 my $MARK = 'run/db.diverged';
 table end_recovery => { $NOTE => '100 800 1 900', list_server_processes => 9, acts => 'kill() Server::read_wal' },
