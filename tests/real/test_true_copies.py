@@ -11,6 +11,7 @@ from tests.real.conftest import Watched
 from tests.real.lab import DATA, INSTANCE, UP_S, RealLab, machine, wait_for
 from tests.real.messages import ON_CALL, wait_until_settled
 from tests.real.pairs import PATRONI, RECOMMENDED, start_pair
+from tuchanka.node.postgres.discarded_wal import SAVED
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -71,6 +72,7 @@ def test_a_rewound_standby_knows_the_transactions_that_were_prepared_without_it(
     pair.sql(new, "checkpoint")
     journal = rejoin(pair, old, new)
     assert ("pg_rewind" in journal, "copy-damaged" in journal, "basebackup" in journal) == (True, False, False)
+    assert pair.execute(old, "sh", "-c", f"grep -rl unsent {SAVED}/{INSTANCE}")
     pair.run("switchover", INSTANCE)
     pair.sql(old, "commit prepared 'pay'")
     assert pair.sql(old, "select count(*) from paid") == "1"

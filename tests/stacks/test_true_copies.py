@@ -17,8 +17,9 @@ from tests.stacks.pacemaker.test_real_rejoin import SETTINGS, Copies, copies, ru
 from tuchanka.base.errors import CommandFailed, RestoreRefused
 from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.node.guard import rebuild
+from tuchanka.node.guard.settings import NOT_REWOUND
 from tuchanka.node.pair.marks import Marks
-from tuchanka.node.postgres import base_backup, copy_checks, pages
+from tuchanka.node.postgres import base_backup, copy_checks, discarded_wal, pages
 from tuchanka.node.postgres.controldata import lsn
 from tuchanka.node.postgres.copy_checks import WalLost
 from tuchanka.node.postgres.recover import make_standby
@@ -27,7 +28,7 @@ from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment, segment_name
 from tuchanka.node.postgres.work_state import ignore_note
 from tuchanka.node.restore.copy_facts import inspect_candidate
-from tuchanka.node.restore.facts import CopySeen, NodeSeen
+from tuchanka.node.restore.facts import CopySeen, NodeSeen, Room
 from tuchanka.node.restore.plan import check_copy, make_plan
 
 pytestmark = pytest.mark.slow
@@ -105,13 +106,23 @@ class Failover:
                 os._exit(status)
         return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
 
+    def run_rewind(self) -> int:
+        source = f"host={self.new.folder} port={self.new.port} user=replicator dbname=postgres"
+        return self.run_copy_check("rewind", "-D", str(self.old.data), "--source-server", source)
+
+    def fail_pg_rewind(self, script: str) -> None:
+        """Replace pg_rewind by a script, which fails unless it runs the real program."""
+        program, real = self.copies.programs / "pg_rewind", self.old.programs / "pg_rewind"
+        program.unlink()
+        program.write_text(f'#!/bin/sh\n[ "$1" != --version ] || exec {real} --version\n{script}\nexit 1\n')
+        program.chmod(0o755)
+
     def rejoin(self, stack: str) -> bool:
         """Say whether the old primary has kept its data, like the stack but with --force."""
         if stack == "patroni":
             self.recover_alone()
-            source = f"host={self.new.folder} port={self.new.port} user=replicator dbname=postgres"
-            status = self.run_copy_check("rewind", "-D", str(self.old.data), "--source-server", source)
-            assert status in {0, 1}
+            status = self.run_rewind()
+            assert status in {0, NOT_REWOUND}
             return not status
         restorer = self.copies.restorer
         for step in make_plan([self.copies.inspect()], NodeSeen("a"), force=True):
@@ -194,18 +205,68 @@ def test_a_copy_with_damaged_wal_is_rejected_and_kept(failover: Failover, stack:
         check_copy(replace(seen, copy=replace(seen.copy, marks=Marks(sole=True))), force=False)
 
 
-def test_a_copy_whose_fork_pg_rewind_cannot_read_is_reported_and_kept(failover: Failover, copies: Copies):  # noqa: F811
+def test_a_copy_whose_fork_pg_rewind_cannot_read_is_reported_and_kept(failover: Failover):
     """This depends on where Patroni's crash recovery has put its records, so a script gives pg_rewind's answer."""
     failover.crash(BATCH)
-    program = copies.programs / "pg_rewind"
-    program.unlink()
     error = "could not find previous WAL record at 0/22F0250: record with incorrect prev-link 0/2DE0000 at 0/22F0250"
-    version = f'[ "$1" != --version ] || exec {failover.old.programs}/pg_rewind --version'
-    program.write_text(f"#!/bin/sh\n{version}\necho 'pg_rewind: error: {error}' >&2; exit 1\n")
-    program.chmod(0o755)
+    failover.fail_pg_rewind(f"echo 'pg_rewind: error: {error}' >&2")
     assert not failover.rejoin("patroni")
     assert "[event: copy-damaged]" in failover.journal.read_text()
     assert Path(failover.paths.old, "global/pg_control").exists()
+
+
+def test_patroni_saves_the_commits_that_its_rewind_discards(failover: Failover):
+    failover.crash("select pg_logical_emit_message(true, 'lost', 'the only copy')")
+    assert failover.rejoin("patroni")
+    (saved,) = Path(discarded_wal.SAVED).glob("*/1-*")
+    assert any(b"the only copy" in segment.read_bytes() for segment in saved.iterdir())
+    assert str(saved) in failover.journal.read_text()
+
+
+def test_patroni_sets_data_aside_that_pg_rewind_refuses(failover: Failover):
+    failover.crash(BATCH)
+    failover.fail_pg_rewind("")
+    assert not failover.rejoin("patroni")
+    assert (failover.old.data.exists(), Path(failover.paths.old, "global/pg_control").exists()) == (False, True)
+
+
+def test_patroni_keeps_the_data_for_another_rewind_if_the_primary_is_lost(failover: Failover):
+    failover.crash(BATCH)
+    failover.fail_pg_rewind(
+        f"{failover.new.programs}/pg_ctl stop -D {failover.new.data} --no-wait\n"
+        f"while {failover.new.programs}/pg_isready -h {failover.new.folder} -p {failover.new.port}; do :; done"
+    )
+    assert not failover.rejoin("patroni")
+    assert failover.run_rewind() == NOT_REWOUND
+    assert (failover.old.data / "global/pg_control").exists()
+
+
+def test_patronis_rewind_gets_a_missing_segment_from_the_archive(failover: Failover, monkeypatch: pytest.MonkeyPatch):
+    failover.crash(BATCH)
+    segment = failover.old.data / "pg_wal" / segment_name(Segment(1, 0))
+    error = f'pg_rewind: error: could not open file "{segment}": No such file or directory'
+    real = failover.old.programs / "pg_rewind"
+    failover.fail_pg_rewind(f"[ ! -e {segment} ] || exec {real} \"$@\"\necho '{error}' >&2")
+    monkeypatch.setattr(rebuild, "make_fetch_command", lambda _: ["sh", "-c", 'touch "$1"'])
+    assert failover.rejoin("patroni")
+
+
+@pytest.mark.parametrize("obstacle", ["can't be saved", "is in the way", "no space", "tablespace locations"])
+def test_patroni_is_stopped_before_data_is_lost(failover: Failover, monkeypatch: pytest.MonkeyPatch, obstacle: str):
+    failover.crash(BATCH)
+    failover.recover_alone()
+    failover.fail_pg_rewind("")
+    if obstacle == "can't be saved":
+        monkeypatch.setattr(discarded_wal, "SPACE", "echo 1 100000 4096 1 1")
+    elif obstacle == "is in the way":
+        Path(failover.paths.old).mkdir()
+    elif obstacle == "no space":
+        monkeypatch.setattr(Room, "too_small_for_both", True)
+    else:
+        (failover.old.data / "pg_tblspc/16400").mkdir()
+    assert failover.run_rewind() == 1
+    assert (failover.old.data / "global/pg_control").exists()
+    assert obstacle in failover.journal.read_text().partition("Patroni is stopped")[2]
 
 
 @STACKS

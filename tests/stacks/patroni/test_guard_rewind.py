@@ -1,6 +1,7 @@
-"""Patroni may not rewind commits that a subscription has confirmed to its publisher."""
+"""Patroni may not rewind commits that a subscription has confirmed, nor start a copy that was not rewound."""
 
 import json
+import subprocess
 import sys
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
@@ -10,8 +11,10 @@ import pytest
 from tuchanka.base.errors import CommandFailed
 from tuchanka.base.runner import Completed
 from tuchanka.node.guard import rewind
+from tuchanka.node.guard.settings import NOT_REWOUND
 from tuchanka.node.postgres import discarded_wal
 from tuchanka.node.postgres.written import Tail
+from tuchanka.stacks.patroni.render import PACKAGE, fill
 
 CONTROL = """\
 Database system identifier: 7000000123456
@@ -76,3 +79,10 @@ def test_a_rewind_that_may_discard_confirmed_commits_needs_a_restore(
     said = capsys.readouterr().out
     assert objection in said
     assert ("tuchanka restore a" in said) == bool(objection)
+
+
+@pytest.mark.parametrize(("status", "outcome"), [(0, (0, "0\n")), (NOT_REWOUND, (0, "1\n")), (1, (-9, ""))])
+def test_patroni_is_killed_if_a_failed_rewind_leaves_the_data(status: int, outcome: tuple[int, str]):
+    script = fill(PACKAGE, "checked_rewind.j2", command=f"sh -c 'exit {status}'", not_rewound=NOT_REWOUND)
+    patroni = subprocess.run(["sh", "-c", 'sh -c "$0"; echo $?', script], capture_output=True, text=True, check=False)
+    assert (patroni.returncode, patroni.stdout) == outcome

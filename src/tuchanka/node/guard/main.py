@@ -1,8 +1,8 @@
 """The loop of patroni-guard. Its argument is the file with its settings.
 
 The guard never promotes a server, and never changes Patroni's keys. It stops the primary and its Patroni, which gives
-up the leader key once the server is down. Patroni stays stopped: on a full disk pg_rewind would fail, and Patroni
-would then delete the data directory. The guard also gives the leader its permit to write the archive.
+up the leader key once the server is down. Patroni stays stopped: on a full disk pg_rewind would fail.
+The guard also gives the leader its permit to write the archive.
 """
 
 import json

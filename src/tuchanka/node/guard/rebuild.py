@@ -3,7 +3,7 @@
     copy-check VERB NODE INSTANCE VERSION DATA WAL [ARGUMENTS OF PG_REWIND, OR THE GUARD'S SETTINGS]
 
 ``rewind`` stands for pg_rewind, ``copied`` follows pg_basebackup, and ``start`` precedes Patroni's start.
-Patroni takes a base backup when it finds no data directory.
+Patroni deletes nothing after a failed rewind, and takes a base backup when it finds no data directory.
 """
 
 import asyncio
@@ -18,11 +18,13 @@ from tuchanka.base.connections import format_environment
 from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.base.instance_paths import STANDBY_MARK, InstancePaths
 from tuchanka.base.queries import TIMELINE
+from tuchanka.base.runner import Completed
 from tuchanka.node.guard.peers import Etcd, EtcdUnreachable
 from tuchanka.node.guard.rewind import HISTORY
-from tuchanka.node.guard.settings import GuardSettings
+from tuchanka.node.guard.settings import NOT_REWOUND, GuardSettings
 from tuchanka.node.postgres import data_files, pages, prepared
 from tuchanka.node.postgres.controldata import find_divergence, lsn, parse_controldata, parse_history, position_text
+from tuchanka.node.postgres.discarded_wal import ALL_WAL, DiscardedWal, save_wal
 from tuchanka.node.postgres.long_work import run_long
 from tuchanka.node.postgres.pg_ctl import runs
 from tuchanka.node.postgres.pg_rewind import FLUSH, make_fetch_command
@@ -33,7 +35,9 @@ from tuchanka.node.postgres.wal_reader import READER, read_wal
 from tuchanka.node.restore import copy_facts
 from tuchanka.node.restore.facts import CopySeen, PrimarySeen
 
-SQL = f"select json_build_array({TIMELINE}, {HISTORY})"
+SQL = f"select json_build_array({TIMELINE}, {HISTORY}) where not pg_is_in_recovery()"
+NO_CONNECTION = 2
+"""The exit status of psql."""
 REJECTED = "tuchanka.rejected"
 """Marks old data that is kept only until the base backup is complete."""
 HOLE = ".wal-hole"
@@ -41,6 +45,7 @@ HOLE = ".wal-hole"
 NOTE_WORDS = 3
 INVALID_RECORD = re.compile(r"could not find previous WAL record at ([0-9A-F/]+): ")
 """Crash recovery has written over the fork, because the WAL ended before it. A missing file has no such reason."""
+MISSING_SEGMENT = re.compile(r'could not open file "[^"]*/pg_wal/([0-9A-F]{24})"')
 BEGINS_TO_COPY = "need to copy"
 """pg_rewind prints this before it changes a file."""
 
@@ -75,52 +80,94 @@ class Rebuild:
         self.page_list, self.hole_note = Path(f"{paths.data}{pages.LIST}"), Path(f"{paths.data}{HOLE}")
 
     async def rewind(self, arguments: list[str]) -> bool:
-        """Say whether the copy was rewound, and has passed its checks."""
-        if await self.discard_unfinished():
+        """Save the WAL that the primary lacks, rewind, and say whether the copy has passed its checks.
+
+        If not, the data is set aside, or deleted if it is half rewound. It stays while the primary does not answer.
+
+        Raises:
+            TuchankaError: the WAL can't be saved, or the data can't be set aside. The data is unchanged.
+        """
+        source = arguments[arguments.index("--source-server") + 1]
+        if await self.discard_unfinished() or (primary := await self._ask_primary(source)) is None:
             return False
-        primary = await self._ask_primary(arguments[arguments.index("--source-server") + 1])
         copy = await copy_facts.inspect_copy(self.machine, self.paths)
-        copy = await copy_facts.scan_back_to_fork(self.machine, self.paths, copy, primary)
-        copy = add_noted_hole(copy, self.hole_note.read_text(encoding="utf-8") if self.hole_note.exists() else "")
-        own = {**copy.history, copy.data.timeline: ""} if copy.data else {}
-        fork = find_divergence(own, {**primary.history, primary.timeline: ""})
-        if fork is None:
-            raise DeploymentError(f"the history of {self.paths.instance} shows no fork from the primary's")
+        await self._save_discarded_wal(copy, primary)
         try:
-            if damage := copy.find_damage(fork):
-                raise pages.Rejection(pages.WAL_LOST, damage)  # noqa: TRY301 - the checks of the pages do the same
-            pages.begin_rewind(self.paths.programs, self.data, copy.describe_fork(fork)._replace(is_routine=0))
-            return await self._run_pg_rewind(arguments)
+            await self._rewind_and_check(arguments, copy, primary)
         except pages.Rejection as rejection:
             pages.report_rejection(self.paths.instance, str(rejection))
-            if rejection.status == pages.WAL_LOST:
-                await self._put_aside(copy, primary)
-            return False
-        finally:
-            await self.discard_unfinished()
-
-    async def _ask_primary(self, source: str) -> PrimarySeen:
-        psql = ["env", format_environment(), f"{self.paths.programs}/psql", "-XAtqw", "-d", source, "-c", SQL]
-        timeline, history = json.loads((await self.machine.run(psql)).stdout)
-        return PrimarySeen(timeline, "0/0", parse_history(history or ""), "", None)
-
-    async def _run_pg_rewind(self, arguments: list[str]) -> bool:
-        """Pass the program's messages on, in which Patroni looks for missing WAL."""
-        argv = [f"{self.paths.programs}/pg_rewind", *arguments, "--progress"]
-        done = await run_long(self.machine, argv, what="pg_rewind", check=False)
-        sys.stderr.writelines(f"{line}\n" for line in done.stderr.splitlines() if " kB (" not in line)
-        if done.status and BEGINS_TO_COPY in done.stderr:
-            return False
-        if done.status:
-            pages.restore_sizes(self.data)
+        except (TuchankaError, SystemExit) as error:  # begin_rewind exits if this version's pg_rewind is unsafe
+            sys.stderr.write(f"{error}\n")
         else:
-            pages.finish_rewind(self.data)
-            self._remove_future_files()
-            await run_long(self.machine, ["sh", "-ec", FLUSH, self.paths.data], what="the flush of the data")
-        self._forget_pages()
+            return True
+        if not await self.discard_unfinished() and await self._ask_primary(source):
+            await self._put_aside(copy, primary)
+        return False
+
+    async def _save_discarded_wal(self, copy: CopySeen, primary: PrimarySeen) -> None:
+        if (data := copy.data) is None:
+            raise DeploymentError(f"{self.data} has no readable pg_control", hint="move it away to get a new copy")
+        begin = primary.history.get(data.timeline, ALL_WAL)
+        wal = DiscardedWal(self.paths.instance, data.system, data.timeline, begin, data.segment_bytes)
+        await self._record_step(wal.description)
+        await save_wal(self.machine, self.paths, wal)
+
+    async def _record_step(self, step: str) -> None:
+        line = f"{self.paths.instance}: {step} [event: restore]"
+        await self.machine.run(["logger", "--tag=restore", "--", line], check=False)
+
+    async def _rewind_and_check(self, arguments: list[str], copy: CopySeen, primary: PrimarySeen) -> None:
+        """Raise ``Rejection`` if the copy is damaged, and ``TuchankaError`` if the rewind fails otherwise."""
+        copy = await copy_facts.scan_back_to_fork(self.machine, self.paths, copy, primary)
+        copy = add_noted_hole(copy, self.hole_note.read_text(encoding="utf-8") if self.hole_note.exists() else "")
+        timelines = {**copy.history, copy.data.timeline: ""} if copy.data else {}
+        fork = find_divergence(timelines, {**primary.history, primary.timeline: ""})
+        if fork is None:
+            raise DeploymentError(f"the history of {self.paths.instance} shows no fork from the primary's")
+        if damage := copy.find_damage(fork):
+            raise pages.Rejection(pages.WAL_LOST, damage)
+        pages.begin_rewind(self.paths.programs, self.data, copy.describe_fork(fork)._replace(is_routine=0))
+        done = await self._run_pg_rewind(arguments)
+        if done.status and BEGINS_TO_COPY not in done.stderr:
+            pages.restore_sizes(self.data)
+            self._forget_pages()
         if invalid := INVALID_RECORD.search(done.stderr):
             raise pages.Rejection(pages.WAL_LOST, f"its WAL has no valid record at {invalid[1]}")
-        return not done.status
+        if done.status:
+            raise DeploymentError(f"pg_rewind has failed with the status {done.status}")
+        pages.finish_rewind(self.data)
+        self._remove_future_files()
+        await run_long(self.machine, ["sh", "-ec", FLUSH, self.paths.data], what="the flush of the data")
+        self._forget_pages()
+
+    async def _ask_primary(self, source: str) -> PrimarySeen | None:
+        """Return the source's timeline and history; ``None`` if it accepts no connection, or is no primary."""
+        psql = ["env", format_environment(), f"{self.paths.programs}/psql", "-XAtqw", "-d", source, "-c", SQL]
+        done = await self.machine.run(psql, check=False)
+        if done.status not in {0, NO_CONNECTION}:
+            raise DeploymentError(f"the primary does not report its timeline: {done.stderr.strip()}")
+        if not done.stdout.strip():
+            return None
+        timeline, history = json.loads(done.stdout)
+        return PrimarySeen(timeline, "0/0", parse_history(history or ""), "", None)
+
+    async def _run_pg_rewind(self, arguments: list[str]) -> Completed:
+        """Run pg_rewind, again after each segment that it has missed: before PostgreSQL 15, it fetches none here."""
+        argv = [f"{self.paths.programs}/pg_rewind", *arguments, "--progress"]
+        while True:
+            done = await run_long(self.machine, argv, what="pg_rewind", check=False)
+            sys.stderr.writelines(f"{line}\n" for line in done.stderr.splitlines() if " kB (" not in line)
+            missing = MISSING_SEGMENT.search(done.stderr)
+            if not (missing and await self._fetch_segment(missing[1])):
+                return done
+
+    async def _fetch_segment(self, name: str) -> bool:
+        """Say whether the segment was missing from pg_wal, and has come from the archive."""
+        if (target := self.data / "pg_wal" / name).exists():
+            return False
+        fetch = [*make_fetch_command(self.paths.instance), name, str(target)]
+        await run_long(self.machine, fetch, what="the fetch of a WAL segment", check=False)
+        return target.exists()
 
     def _remove_future_files(self) -> None:
         fetch = make_fetch_command(self.paths.instance)
@@ -136,11 +183,20 @@ class Rebuild:
         await run_long(self.machine, command.argv, stdin=command.stdin.encode(), what=verb)
 
     async def _put_aside(self, copy: CopySeen, primary: PrimarySeen) -> None:
-        """Keep the data if it fits beside a new copy. Patroni's pg_basebackup needs empty tablespace locations."""
-        room = await copy_facts.measure_free_space(self.machine, self.paths, copy, primary)
-        if not (room.too_small_for_both or any((self.data / "pg_tblspc").iterdir())):
-            (self.data / REJECTED).touch()
-            await self._handle("put-aside")
+        """Rename the data to ``DATA.old``, so that Patroni takes a base backup; raise if both don't fit."""
+        obstacle = ""
+        if any((self.data / "pg_tblspc").iterdir()):
+            obstacle = "Patroni's pg_basebackup needs empty tablespace locations"
+        elif Path(self.paths.old).exists():
+            obstacle = f"{self.paths.old} is in the way"
+        elif (await copy_facts.measure_free_space(self.machine, self.paths, copy, primary)).too_small_for_both:
+            obstacle = "the disk has no space for a second copy"
+        if obstacle:
+            what = f"the data can be neither rewound nor set aside: {obstacle}"
+            raise DeploymentError(what, hint=f"move or delete {self.data} and its tablespaces to get a new copy")
+        await self._record_step(f"keep its data as {self.paths.old} until a new copy is complete")
+        (self.data / REJECTED).touch()
+        await self._handle("put-aside")
 
     async def discard_unfinished(self) -> bool:
         """Delete a copy whose rewind was interrupted or rejected, and say whether there was such a copy."""
@@ -207,9 +263,12 @@ def main() -> int:
     rebuild = Rebuild(ThisMachine(node), InstancePaths(int(version), instance, found={"data": data, "wal": wal}))
     try:
         if verb == "rewind":
-            return int(not asyncio.run(rebuild.rewind(arguments)))
+            return 0 if asyncio.run(rebuild.rewind(arguments)) else NOT_REWOUND
         asyncio.run(rebuild.finish_base_backup() if verb == "copied" else rebuild.prepare_start(*arguments))
     except TuchankaError as error:
         sys.stderr.write(f"error: {error}\n")
+        if verb == "rewind":  # Patroni would log the line above, but is killed first
+            line = f"{instance}: Patroni is stopped: {error}; then run 'tuchanka restore {node}' [event: waiting]"
+            subprocess.call(["logger", "--tag=restore", "--priority=err", "--", line])
         return 1
     return 0

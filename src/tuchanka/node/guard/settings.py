@@ -2,6 +2,9 @@
 
 from dataclasses import dataclass
 
+NOT_REWOUND = 75
+"""The exit status of ``copy-check rewind`` after which Patroni may go on: it takes a base backup, or tries again."""
+
 
 @dataclass(frozen=True, slots=True)
 class GuardSettings:

@@ -41,9 +41,11 @@ SPACE = 'to=$1; until [ -e "$to/" ]; do to=${to%/*}; done; stat -f -c "%a %b %S"
 UNDO = 'cd "$0" && rm -f half "$@" && rmdir --ignore-fail-on-non-empty "$0"'
 VANISHED = 3
 # Arguments: the file, the directory. A file that is there is of an interrupted restore, and may be the better one.
+# A restore and the rewind of a Patroni that has just booted may save the same WAL.
 COPY = f"""\
 umask 077
 mkdir -p "$2"; cd "$2"
+exec 9< .; flock 9
 [ ! -e "${{1##*/}}" ] || exit 0
 cp --sparse=always "$1" half || {{ rm -f half; [ -e "$1" ] || exit {VANISHED}; exit 1; }}
 sync half; mv half "${{1##*/}}"; sync .

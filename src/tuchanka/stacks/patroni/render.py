@@ -10,6 +10,7 @@ from tuchanka.base.system_paths import PATHS
 from tuchanka.cluster.deployment.late_address import LATE_ADDRESS, wait_for_address
 from tuchanka.machines.systems import system_of
 from tuchanka.node.archive.paths import SETTINGS as ARCHIVE_SETTINGS
+from tuchanka.node.guard.settings import NOT_REWOUND
 from tuchanka.node.postgres import own_files
 from tuchanka.node.postgres.replicator import trust_file
 from tuchanka.node.slots.rules import name_replica
@@ -240,7 +241,7 @@ def _render_copy_scripts(instance: Instance, here: Node) -> dict[str, File]:
     name_wal = f"wal=$({own['own_files']} name-wal {own['arguments']}) || exit\n"
     keep_link = "" if instance.paths.wal else f'{name_wal}[ -z "$wal" ] || set -- "$@" --waldir="$wal"\n'
     commands = {
-        "pg_rewind": f'trap "kill \\$!" TERM\n{checked_rewind} "$@" &\nwait $!',
+        "pg_rewind": fill(PACKAGE, "checked_rewind.j2", command=checked_rewind, not_rewound=NOT_REWOUND).strip(),
         "pg_basebackup": f'{keep_link}{instance.paths.programs}/pg_basebackup "$@" && {check_copy}',
     }
     rewind, copy = (
