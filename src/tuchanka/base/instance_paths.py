@@ -29,6 +29,8 @@ def locate_pgpass(role_prefix: str) -> str:
 
 ARCHIVE_PERMIT, STANDBY_MARK = "tuchanka.archive-permit", "tuchanka.standby"
 """In a data directory: the timeline that may be archived, and the mark that suspends this permit on a standby."""
+OTHER_COLLATION, ACCEPTED_COLLATION = ".other-collation", ".accepted-collation"
+"""After a data directory's path: the mark that forbids its promotion, and the name that accepts the collations."""
 
 
 def for_version(directory: str | Mapping[str, str], version: int) -> str:

@@ -252,7 +252,7 @@ def check_standby(standby: Facts, primary: Facts | None) -> Iterator[Finding]:
                 f"may return wrong results from indexes: {_name_databases(standby.sorts)} was indexed with another "
                 "version of ICU or glibc"
             ),
-            "install the primary's OS release on the standby; after a failover, run 'reindex database'",
+            "install the primary's OS release on the standby, which is not promoted while their versions differ",
         )
     if standby.delay_s:
         yield Finding(

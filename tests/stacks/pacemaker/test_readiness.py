@@ -22,7 +22,13 @@ from tuchanka.postgres.readiness import read_facts
 from tuchanka.stacks.common.copies import read_answers
 from tuchanka.stacks.common.readiness import last_words
 from tuchanka.stacks.pacemaker.observe.pairs import KeeperReport
-from tuchanka.stacks.pacemaker.observe.readiness import Inspected, read_constraints, read_inspected, read_places
+from tuchanka.stacks.pacemaker.observe.readiness import (
+    Inspected,
+    findings,
+    read_constraints,
+    read_inspected,
+    read_places,
+)
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports, read_report
 from tuchanka.stacks.pacemaker.observe.state import Constraint
 from tuchanka.stacks.pacemaker.operate.switchover import choose_standby
@@ -429,3 +435,11 @@ def test_the_loss_of_a_pair_is_accepted_by_restore_and_not_by_a_score():
     state = join_reports(CLUSTER, {A: NodeReport("off", "absent"), B: survivor})
     (reason,) = state.instances[0].copies[1].found
     assert reason.hint.endswith(f"'tuchanka restore {B} --force'")
+
+
+def test_a_promotion_that_is_withheld_for_collations_does_not_advise_to_accept_a_loss():
+    instance = seen().instance("krogan2")
+    (copy,) = (replace(copy, score=-1) for copy in instance.copies if copy.node == B)
+    found = findings(replace(instance, copies=(copy,)), copy, {B: inspected(B, [], [], sorts=["shop"])}, ())
+    (withheld,) = (finding for finding in found if finding.code == "behind")
+    assert "DATA.accepted-collation" in withheld.hint

@@ -64,7 +64,8 @@ class FakePeers:
                 found = ((name, value) for name, value in self.keys.items() if key <= name < end)
                 answer["kvs"] = [{"key": _encode(name), "value": _encode(value)} for name, value in found]
             case "/v3/kv/put":
-                self.keys[key], self.leases[fields["lease"]] = "", key
+                self.keys[key] = b64decode(fields.get("value", "")).decode()
+                self.leases |= {fields["lease"]: key} if "lease" in fields else {}
             case "/v3/lease/grant":
                 answer["ID"] = str(len(self.calls))
             case "/v3/lease/keepalive":

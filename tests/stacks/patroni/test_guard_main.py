@@ -12,6 +12,7 @@ import pytest
 from tests.stacks.patroni.fake_peers import SETTINGS, FakePeers
 from tests.stepped_time import SteppedTime
 from tuchanka.node.guard import main
+from tuchanka.node.guard.collation import VERSIONS
 from tuchanka.node.guard.main import EVERY_S, HANDOVER_EVERY_S, LAGS
 
 POSTMASTER, FULL, RETRY_TIMEOUT = 40, "cannot write", 5
@@ -25,7 +26,7 @@ class Node:
         self.role, self.trouble, self.lags = "primary", "", ['{"b": 0}']
         self.is_roomy = self.has_patroni = self.has_vip = self.is_ours = True
         self.effects, self.queries = list[str](), list[str]()
-        self.permits = list[bool]()
+        self.permits, self.versions = list[bool](), ""
         self.peers, self.time = FakePeers(monkeypatch), SteppedTime(monkeypatch, main)
         self.peers.keys = {
             "/shop/leader": "a",
@@ -48,6 +49,8 @@ class Node:
 
     def receive(self, *_: object, **__: object) -> list[str] | None:
         assert self.role != "stopped"
+        if self.queries[-1] == VERSIONS:
+            return [self.versions]
         return self.lags if self.queries[-1] == LAGS else ["t" if self.role == "standby" else "f", "41"]
 
     def close(self) -> None:
@@ -190,3 +193,50 @@ def test_the_program_reads_its_settings(node: Node, tmp_path: Path, monkeypatch:
     node.role = "standby"
     node.time.run_rounds(main.main)
     assert "/fit/c" in node.peers.keys
+
+
+@pytest.fixture
+def mark(node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The mark of a standby whose glibc is newer than the version in pg_database."""
+    monkeypatch.chdir(tmp_path)
+    Path("data").mkdir()
+    Path("data/PG_VERSION").write_text("17\n")
+    node.role, node.versions, node.peers.keys["/shop/leader"] = "standby", "2.41", "b"
+    return Path("data.other-collation")
+
+
+def test_a_standby_with_another_collation_version_stays_marked_until_that_is_accepted(node: Node, mark: Path):
+    node.watch(2)
+    del node.peers.keys["/shop/leader"]
+    node.watch()
+    assert (mark.exists(), "/fit/a" in node.peers.keys) == (True, False)
+    mark.rename("data.accepted-collation")
+    node.peers.keys["/shop/leader"] = "b"
+    node.watch()
+    assert (mark.exists(), "/fit/a" in node.peers.keys) == (False, True)
+    node.versions = "2.44"
+    node.watch()
+    assert mark.exists()
+
+
+def test_a_standby_with_the_primarys_collation_version_is_not_marked(node: Node, mark: Path):
+    node.watch()
+    node.peers.keys["/fit/.collation"] = "2.41"
+    node.watch()
+    assert not mark.exists()
+
+
+def test_no_copy_is_marked_without_a_primary(node: Node, mark: Path):
+    del node.peers.keys["/shop/leader"]
+    node.watch()
+    assert not mark.exists()
+
+
+def test_the_primary_publishes_its_collation_versions(node: Node, mark: Path):
+    node.watch()
+    node.role, node.peers.keys["/shop/leader"] = "primary", "a"
+    node.watch()
+    assert (mark.exists(), node.peers.keys["/fit/.collation"]) == (False, "2.41")
+    node.versions = ""
+    node.watch()
+    assert node.peers.keys["/fit/.collation"] == ""

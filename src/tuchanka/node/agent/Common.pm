@@ -33,6 +33,7 @@ our $OPTIONS = '-c search_path=pg_catalog,pg_temp -c role=none';
 our ( $PID_FILE, $STANDBY_SIGNAL, $AUTO_CONF, $WAL, $STRAY_MARK, $STANDBY_MARK ) =
     map { "$DATA/$_" } qw(postmaster.pid standby.signal postgresql.auto.conf pg_wal tuchanka.promoted-by-hand tuchanka.standby);
 our $ARCHIVE_PERMIT = "$DATA/tuchanka.archive-permit";
+our $COLLATION_MARK = "$DATA.other-collation";
 our ( $SOCKET, $SOCKET_LOCK ) = map { "$SOCKETS/.s.PGSQL.$PORT$_" } '', '.lock';
 our ( $AID_STAMP, $HUNG_STAMP ) = map { "$SOCKETS/$RESOURCE.first-aid$_" } '', '.hung';
 our $RUN = $ENV{TUCHANKA_RUN} // '/run/tuchanka';

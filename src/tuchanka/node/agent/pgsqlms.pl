@@ -98,6 +98,8 @@ sub promote_server {
     }
     my $failure = run_standby();
     return $failure if $failure;
+    my $objection = -e $COLLATION_MARK && load_parts('collation') && Collation::check_promotion();
+    return report_failure( $ERR_GENERIC, $objection ) if $objection;
     if ( !$has_all_wal ) {
         my $reason = $has_last_record && LastRecord::check_promotion();
         $reason ||= Election::check_promotion()        if !( $is_pair && Pair::is_sole() );
@@ -217,6 +219,7 @@ sub monitor {
     }
     my $permit = join '', map { "$_=$ENV{$_}\n" } grep { /^OCF_/ && $ENV{$_} !~ /\n/ } sort keys %ENV;
     replace_file( $PERMIT, $permit );
+    Collation::update( $status == $RUNNING_PRIMARY, scalar is_streaming() ) if load_parts('collation');
     unlink $STREAM_FIRST       if -e $STREAM_FIRST && is_streaming();
     Server::mark_standby()     if $status == $OK;
     Server::permit_archiving() if $status == $RUNNING_PRIMARY && is_promoted_role();
@@ -230,7 +233,7 @@ sub is_running_primary { return find_postmaster() && !Server::is_standby() }
 
 sub observe_server {
     my $status = Server::find_status($RECURS);
-    Scores::update($MAX_LAG) if $status == $RUNNING_PRIMARY && load_parts('scores');
+    Scores::update( $MAX_LAG, Collation::list_differing_nodes() ) if $status == $RUNNING_PRIMARY && load_parts(qw(scores collation));
     return $status;
 }
 

@@ -6,6 +6,7 @@
 #
 #   1001              the primary
 #   1000, 990, ...    the standbys, from the most WAL to the least; negated if the lag exceeds maxlag
+#   1                 a standby with another collation version, to which no preference moves the primary
 #   -1                a node that is connected, but does not stream yet
 #   -1000             a node that is not connected
 #
@@ -16,23 +17,23 @@ use warnings;
 use Common;
 require 'server.pl';
 
-my ( $PRIMARY, $STEP, $NOT_STREAMING, $DISCONNECTED ) = ( 1001, 10, -1, -1000 );
+my ( $PRIMARY, $STEP, $LAST_CHOICE, $NOT_STREAMING, $DISCONNECTED ) = ( 1001, 10, 1, -1, -1000 );
 my $STREAMS = <<'SQL';
 SELECT application_name, state, coalesce( pg_current_wal_lsn() - write_lsn, 0 ) FROM pg_stat_replication
 ORDER BY write_lsn DESC NULLS LAST, application_name
 SQL
 
-# Returns the score of each node, for the rows of $STREAMS. Other WAL clients take no rank.
+# Returns the score of each node, for the rows of ask_streams. Other WAL clients take no rank.
 sub rank_nodes {
     my ( $streams, $max_lag, @nodes ) = @_;
     my %scores = map { $_ => $DISCONNECTED } @nodes;
     my ( $next, %is_ranked ) = ( $BEST_STANDBY, $NODE => 1 );
     for my $stream ( grep { $scores{ $_->[0] } } @{$streams} ) {
-        my ( $node, $state, $lag ) = @{$stream};
+        my ( $node, $state, $lag, $is_last_choice ) = @{$stream};
         next if $is_ranked{$node};
         $scores{$node} = $NOT_STREAMING;
         next if is_among( $state, qw(startup backup) );
-        $scores{$node} = $max_lag && $lag > $max_lag ? -$next : $next;
+        $scores{$node} = $max_lag && $lag > $max_lag ? -$next : $is_last_choice ? $LAST_CHOICE : $next;
         ( $next, $is_ranked{$node} ) = ( $next - $STEP, 1 );
     }
     return ( %scores, $NODE => $PRIMARY );
@@ -40,17 +41,24 @@ sub rank_nodes {
 
 # Runs on the primary. Nodes that are offline keep their scores, and so do all nodes if the server has no connection left.
 sub update {
-    my ($max_lag) = @_;
-    my $streams = Server::ask($STREAMS) // return;
+    my ( $max_lag, @last_choices ) = @_;
+    my $streams = ask_streams(@last_choices) // return;
     return if is_file_current( $streams, $max_lag );
     my %stored  = query_scores();
     my %changed = change_scores( \%stored, $streams, $max_lag );
 
     # After a start, a standby often connects at this moment. It could not be promoted until the next monitor.
     return if !grep { $_ < 0 } values %changed;
-    $streams = Server::ask($STREAMS) // return;
+    $streams = ask_streams(@last_choices) // return;
     change_scores( { %stored, %changed }, $streams, $max_lag );
     return;
+}
+
+# Returns the rows of $STREAMS, or undef without an answer. A fourth column says whether the node is among the given nodes.
+sub ask_streams {
+    my (@last_choices) = @_;
+    my $streams = Server::ask($STREAMS) // return;
+    return [ map { [ @{$_}, is_among( $_->[0], @last_choices ) ] } @{$streams} ];
 }
 
 # Returns the scores that have changed.
@@ -90,15 +98,24 @@ sub query_scores {
     return %scores{ grep { exists $scores{$_} } split ' ', $online };
 }
 
-# The score of a node without one is empty.
-sub parse_scores {
-    my ($nodes) = $_[0] =~ m{<nodes>(.*?)</nodes>}s or return;
-    my %scores;
+sub parse_scores { return parse_attribute( $_[0], "master-$INSTANCE" ) }
+
+# Returns each node's value of a permanent attribute in a CIB. The value is empty for a node without that attribute.
+sub parse_attribute {
+    my ( $cib, $attribute ) = @_;
+    my ($nodes) = $cib =~ m{<nodes>(.*?)</nodes>}s or return;
+    my %values;
     for my $node ( split /<node\b/, $nodes ) {
         my ($name) = $node =~ /\buname="([^"]+)"/ or next;
-        $scores{$name} = $node =~ /<nvpair(?=[^>]* name="master-\Q$INSTANCE\E")[^>]* value="([^"]*)"/ ? $1 : '';
+        $values{$name} = $node =~ /<nvpair(?=[^>]* name="\Q$attribute\E")[^>]* value="([^"]*)"/ ? $1 : '';
     }
-    return %scores;
+    return %values;
+}
+
+# Returns the other nodes that have the primary's score in Pacemaker's file. A former primary keeps it while it is offline.
+sub list_primaries {
+    my %scores = parse_scores( read_file($CIB_FILE) );
+    return grep { $_ ne $NODE && $scores{$_} eq $PRIMARY } sort keys %scores;
 }
 
 # --- A start without a primary

@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NoReturn
 
-from tuchanka.node.guard import node
+from tuchanka.node.guard import collation, node
 from tuchanka.node.guard.peers import Etcd, EtcdUnreachable, ask_patroni
 from tuchanka.node.guard.settings import GuardSettings
 from tuchanka.node.guard.successors import Standby, find_objection
@@ -31,6 +31,8 @@ select coalesce(json_object_agg(application_name, pg_current_wal_flush_lsn() - f
  where sender.state = 'streaming' and flush_lsn is not null"""
 """On a read-only disk the server can open no file, so this reads no table; pg_stat_replication reads pg_authid."""
 UNKNOWN = "the server does not report its standbys"
+COLLATION_KEY = ".collation"
+"""Among ``fit_keys``, where no node has such a name."""
 
 
 class Guard:
@@ -43,6 +45,8 @@ class Guard:
         self._has_stopped_patroni = False
         self._said = ""
         self._permit_for: list[str] = []
+        self._has_published = False
+        """Whether etcd is known to say that this primary has the recorded collation versions."""
 
     def watch(self) -> NoReturn:
         """Look at the node until the unit is stopped."""
@@ -65,7 +69,8 @@ class Guard:
         self._has_stopped_patroni, is_standby, trouble = False, row[0] == "t", node.find_trouble(data)
         if is_standby or not trouble:
             self._well_at = time.monotonic()
-        self._etcd.announce(is_fit=is_standby and not trouble and node.has_room(data))
+        is_fit = is_standby and not trouble and node.has_room(data) and not collation.is_marked(data)
+        self._etcd.announce(is_fit=is_fit)
         if trouble and not is_standby:
             return self._hand_over(trouble, postmaster)
         if not is_standby:
@@ -73,7 +78,27 @@ class Guard:
         self._said = ""
         if row != self._permit_for and not trouble and self._update_permit(is_standby=is_standby):
             self._permit_for = row
+        if not trouble and collation.has_versions(data) and (versions := self._ask(collation.VERSIONS)):
+            self._compare_collations(versions[0], is_standby=is_standby)
         return False
+
+    def _compare_collations(self, versions: str, *, is_standby: bool) -> None:
+        """Publish the primary's collation versions in etcd, and mark a standby that has others."""
+        settings, primary_versions = self._settings, None
+        if not is_standby:
+            primary_versions = versions
+            if (versions or not self._has_published) and self._read_primary_versions() != versions:
+                self._etcd.write_key(settings.fit_keys + COLLATION_KEY, versions)
+        elif versions and self._etcd.read_keys(settings.keys).get("leader") not in {None, settings.node}:
+            primary_versions = self._read_primary_versions()
+        self._has_published = not is_standby and not versions
+        try:
+            collation.update_mark(settings.data, versions, primary_versions)
+        except OSError as error:
+            self._say(f"the mark of another collation version cannot be changed: {error}")
+
+    def _read_primary_versions(self) -> str:
+        return self._etcd.read_keys(self._settings.fit_keys).get(COLLATION_KEY, "")
 
     def _update_permit(self, *, is_standby: bool) -> bool:
         """Let only the leader write the archive, and say whether that is settled for this session and role."""

@@ -47,6 +47,10 @@ class Etcd:
         found = self._call("kv/range", key=_encode(prefix), range_end=_encode(f"{prefix[:-1]}0")).get("kvs", ())
         return {_decode(pair["key"]).removeprefix(prefix): _decode(pair.get("value", "")) for pair in found}
 
+    def write_key(self, key: str, value: str) -> None:
+        """Store a key that does not expire."""
+        self._call("kv/put", key=_encode(key), value=_encode(value))
+
     def announce(self, *, is_fit: bool) -> None:
         """Keep this node's key among ``fit_keys``, or remove the key. A renewed lease does not grow the store."""
         if not is_fit:

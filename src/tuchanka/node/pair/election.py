@@ -222,6 +222,8 @@ class Election:
         self.listen()
         if self.corosync.members != 1 or not self.corosync.quorate or not self.copy.is_complete():
             return False
+        if self.copy.has_other_collation():  # its claim would shut out the returning primary
+            return self.copy.is_sole()
         if self.ticket and (standing := self._read_voted_standing(members=1)):
             ticket, self.ticket = self.ticket, None
             if standing == replace(ticket, lone_rings=ticket.lone_rings + 1):

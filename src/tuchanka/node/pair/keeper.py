@@ -225,6 +225,8 @@ class Keeper:
     def find_chance(self) -> str:
         """Say if this standby could be promoted now: ``sole`` (it alone may), ``yes`` (with consent) or ``no``."""
         peer = self.election.peer
+        if self.copy.has_other_collation():
+            return "no"
         if not self.copy.is_complete() or (peer and peer.primary) or self.election.is_outdated():
             return "no"
         return "sole" if self.copy.is_sole() else "yes" if peer and peer.known and not peer.sole else "no"

@@ -5,6 +5,7 @@ import logging
 import re
 import signal
 
+from tuchanka.base.instance_paths import OTHER_COLLATION
 from tuchanka.node import data_directory
 from tuchanka.node.common.files import SEALED
 from tuchanka.node.data_directory import CONTROL_BYTES, CONTROL_FILE, PID_BYTES, PID_FILE, SHUT_DOWN
@@ -53,6 +54,10 @@ class LocalCopy:
         """Say whether this copy is the only copy that may be promoted, or commit without its standby."""
         self._was_sole = self._was_sole or self.host.exists(self.files.sole)
         return self._was_sole
+
+    def has_other_collation(self) -> bool:
+        """Say whether this is a standby that the agent would not promote; see ``agent/collation.pl``."""
+        return self.host.exists(self.data + OTHER_COLLATION) and not self.is_primary()
 
     def set_sole(self, *, sole: bool) -> None:
         """Write or remove the mark durably. A copy that gives the mark up waits for its standby again."""

@@ -99,7 +99,8 @@ class WalTail:
         return offset == end - start
 
     def _describe_own_copy(self, _words: list[str]) -> list[str] | None:
-        state = self.server.describe_standby() if self.copy.is_complete() else ""
+        can_take_over = self.copy.is_complete() and not self.copy.has_other_collation()
+        state = self.server.describe_standby() if can_take_over else ""
         return [str(self.copy.find_newest_timeline()), *state.split()] if state else None
 
     def _take_piece(self, words: list[str]) -> list[str] | None:

@@ -2,16 +2,25 @@
 
 import os
 import re
+import select
 import signal
+import socket
 import subprocess
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from tests.patience import HANGS_S, until
 from tests.stacks.pacemaker.helpers.test_replay import SEGMENT, read_lsn
 from tests.stacks.pacemaker.helpers.trio import Trio, needs_trio, start_trio
+from tuchanka.node.pair import wal_tail
+from tuchanka.node.pair.local_copy import LocalCopy
+from tuchanka.node.pair.local_server import STANDBY
+from tuchanka.node.pair.settings import PairFiles
 
 pytestmark = [pytest.mark.slow, needs_trio]
 ORIGINS = "pg_logical/replorigin_checkpoint"
@@ -94,3 +103,65 @@ def test_a_copy_whose_recovery_has_written_wal_is_marked_for_a_rewind(trio: Trio
     until(lambda: b"OVERWRITE_CONTRECORD" in subprocess.run(dump, capture_output=True, check=False).stdout)
     assert switch_over(trio).exists()
     assert not Path(f"/proc/{trio.read_postmaster('a')}/cwd").exists()
+
+
+def connect_keepers(trio: Trio) -> wal_tail.WalTail:
+    """Return a's side of the transfer; its messages reach b's side at once."""
+
+    def ask_peer(kind: str, *words: object) -> bool:
+        sender.details = receiver.other_questions[kind]([*map(str, words)])
+        return sender.details is not None
+
+    def make_election(node: str) -> SimpleNamespace:
+        files = PairFiles("db", str(trio.home / node / "pair-run"), str(trio.home / node / "pair-kept"))
+        copy = LocalCopy(str(trio.servers[node].data), files)
+        copy.record_complete()
+        return SimpleNamespace(copy=copy, other_questions={}, ask_peer=ask_peer)
+
+    sender, receiver, settings = make_election("a"), make_election("b"), SimpleNamespace(peer="b")
+    wal_tail.WalTail(settings, receiver, SimpleNamespace(describe_standby=lambda: trio.sql("b", STANDBY)[0][0]))
+    return wal_tail.WalTail(settings, sender, None)
+
+
+def consider_with_keepers(trio: Trio, tail: wal_tail.WalTail) -> bool:
+    """Let the agent decide while its requests are answered, and say whether b is to take over."""
+    script = f"require 'crash_failover.pl'; $Common::PAIR_RUN = '{trio.home}'; CrashFailover::consider()"
+    (trio.home / "db").mkdir(exist_ok=True)
+    (trio.home / "db/socket").unlink(missing_ok=True)
+    with (
+        socket.create_server(str(trio.home / "db/socket"), family=socket.AF_UNIX) as keeper,
+        ThreadPoolExecutor() as pool,
+    ):
+        agent = pool.submit(trio.run_perl, "a", f"-I{trio.agent.parent}", "-e", script)
+        while not agent.done():
+            if select.select([keeper], [], [], 0.01)[0]:
+                with keeper.accept()[0] as request, suppress(ConnectionError):
+                    verb, *lsns = request.recv(200).decode().split()
+                    if verb == "standby":
+                        request.sendall(f"{tail.describe_standby()}\n".encode())
+                    else:
+                        request.sendall(b"yes\n" if tail.send(*map(int, lsns)) else b"no\n")
+        assert agent.result() == 0
+    return trio.read_scores()["b"] == 9000
+
+
+def test_a_local_commit_after_much_unsent_wal_survives(trio: Trio, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(wal_tail, "SEND_S", HANGS_S)
+    megabytes = "select pg_logical_emit_message(true, '', repeat('x', 1 << 20)) from generate_series(1, {})"
+    trio.sql("a", megabytes.format(200))
+    trio.wait_for_standbys("a", "b")
+    assert trio.monitor("a") == 8
+    (trio.home / "a/rejoin").mkdir()  # the automatic rejoin could rewind a copy that has more WAL
+    os.kill(sender := find_child(trio, "walsender"), signal.SIGSTOP)
+    try:
+        trio.sql("a", megabytes.format(9), "insert into kept values (1)")
+        (trio.servers["a"].data / ORIGINS).rename(trio.home / "origins")
+        os.mkfifo(trio.servers["a"].data / ORIGINS)
+    finally:
+        os.kill(sender, signal.SIGKILL)
+    until(lambda: find_child(trio, "startup"), "the recovery")
+    tail = connect_keepers(trio)
+    until(lambda: consider_with_keepers(trio, tail), "the hand-over")
+    assert not switch_over(trio).exists()
+    assert trio.sql("b", "table kept") == [(1,)]
+    trio.wait_for_standbys("b", "a")

@@ -160,7 +160,8 @@ class Trio:
 
     def read_scores(self) -> dict[str, int]:
         nodes = parse(self.home / "cib.xml").iter("node")  # noqa: S314 - the test wrote it
-        return {node.attrib["uname"]: int(pair.attrib["value"]) for node in nodes for pair in node.iter("nvpair")}
+        score = ".//nvpair[@name='master-db']"
+        return {node.attrib["uname"]: int(pair.attrib["value"]) for node in nodes for pair in node.iterfind(score)}
 
     def read_reason(self, node: str) -> str:
         return re.findall(r"ocf-exit-reason:(.*)", (self.home / node / "log").read_text())[-1]

@@ -83,3 +83,9 @@ def test_only_a_complete_standby_of_a_synchronous_primary_is_offered(tail: WalTa
     tail.copy.set_sole(sole=False)
     Path("data/backup_label").write_text("rewound")
     assert tail.describe_standby() == "no"
+
+
+def test_a_standby_with_another_collation_version_is_not_offered(tail: WalTail):
+    Path("data.other-collation").touch()
+    Path("data/standby.signal").touch()
+    assert tail.describe_standby() == "no"

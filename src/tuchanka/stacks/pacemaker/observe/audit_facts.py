@@ -15,7 +15,9 @@ from tuchanka.topology.types import Cluster
 DAEMONS = "corosync|corosync-qdevic|pacemakerd|pacemaker-.*|sbd"
 CORES = ("/run/corosync", "/var/lib/corosync", "/var/lib/pacemaker/cores")
 # Settings that the cluster itself keeps in its configuration, and attributes that say what is so without them.
-OWN = re.compile(r"master-.*|last-lrm-refresh|have-watchdog|dc-version|cluster-infrastructure|cluster-name")
+OWN = re.compile(
+    r"(master|collation)-.*|last-lrm-refresh|have-watchdog|dc-version|cluster-infrastructure|cluster-name"
+)
 OFF = {("standby", "off"), ("maintenance", "off"), ("maintenance", "false"), ("maintenance-mode", "false")}
 
 

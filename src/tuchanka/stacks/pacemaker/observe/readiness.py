@@ -12,7 +12,15 @@ from xml.etree import ElementTree
 from tuchanka.base.advice import advise
 from tuchanka.base.connections import format_environment
 from tuchanka.base.findings import Code, Finding
-from tuchanka.base.instance_paths import HELPERS_RUN, REPLICATOR, ROLE_PREFIX, SPARE_PGPASS, locate_pgpass
+from tuchanka.base.instance_paths import (
+    ACCEPTED_COLLATION,
+    HELPERS_RUN,
+    OTHER_COLLATION,
+    REPLICATOR,
+    ROLE_PREFIX,
+    SPARE_PGPASS,
+    locate_pgpass,
+)
 from tuchanka.base.sections import knock, limited
 from tuchanka.base.waiting import paced
 from tuchanka.cluster.state import Copy, InstanceState
@@ -202,6 +210,10 @@ def _explain_withheld_promotion(instance: InstanceState, copy: Copy, inspection:
     if instance.is_primary_unknown:
         return
     if copy.role != "standby" or not isinstance(copy, PacemakerCopy) or (copy.score or 0) >= 0:
+        return
+    if inspection.facts and inspection.facts.sorts and not (inspection.lacks_last or inspection.has_damaged_wal):
+        hint = f"bring the primary's node back, or rename DATA{OTHER_COLLATION} to DATA{ACCEPTED_COLLATION}"
+        yield Finding("behind", "is not promoted: it has another version of ICU or glibc", hint)
         return
     why = "it lacks the last WAL of the primary, which was shut down cleanly"
     if not inspection.lacks_last:

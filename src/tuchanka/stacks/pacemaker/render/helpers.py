@@ -20,7 +20,7 @@ AGENT = f"{FOLDER}/pgsqlms"
 PARTS = (
     *("Common.pm", "metadata.xml", "validation.pl", "identity.pl", "server.pl", "postmaster.pl", "supervision.pl"),
     *("scores.pl", "election.pl", "switchover.pl", "last_record.pl", "own_unit.pl", "follow_primary.pl"),
-    *("first_aid.pl", "storage_progress.pl", "read_wal.pl", "wal_slots.pl", "received_wal.pl"),
+    *("first_aid.pl", "storage_progress.pl", "read_wal.pl", "wal_slots.pl", "received_wal.pl", "collation.pl"),
 )
 """The files beside the agent, which it loads."""
 FOLLOWING = "/run/tuchanka-{}.primary.conf"

@@ -4,7 +4,7 @@ use Table;
 
 # The agent's main file runs among outlines of its parts, whose functions return what a row gives.
 my %parts;
-for my $part (qw(pair crash_failover server postmaster supervision scores election validation first_aid identity last_record switchover own_unit wal_slots follow_primary)) {
+for my $part (qw(pair crash_failover server postmaster supervision scores election validation first_aid identity last_record switchover own_unit wal_slots follow_primary collation)) {
     my $source    = Table::read_file("$Table::SOURCES/$part.pl");
     my $package   = $source =~ /^package (\w+);/m ? "$1::" : '';
     my @functions = map { "sub $package$_ { Table::call( '$package$_', \@_ ) }\n" } $source =~ /^sub (\w+)/mg;
@@ -99,7 +99,7 @@ table \&agent => { action('start'), acts => 'Server::remove_foreign_conninfo() F
     [ 'an adopted cluster keeps its setting',  'exit 0' ],
     [ 'without a VIP the primary is named',    'FollowPrimary::follow, *(a no VIP), exit 0', settings( 'NO_VIP_db=yes', 'SLOTS_db=a:x,b:y,c:z' ) ];
 
-table \&agent => { action('monitor'), OCF_RESKEY_maxlag => 3, 'Server::find_status' => 8, acts => 'Scores::update() Scores::end_wait' },
+table \&agent => { action('monitor'), OCF_RESKEY_maxlag => 3, 'Server::find_status' => 8, 'Collation::list_differing_nodes' => list(), acts => 'Scores::update() Scores::end_wait' },
     [ 'a primary sets the scores by maxlag',   'Scores::update(3), exit 8' ],
     [ 'unless the settings have their own',    'Scores::update(7), exit 8', settings('MAX_LAG_db=7') ],
     [ 'a standby sets none',                   "exit 0, +$permit", 'Server::find_status' => 0, @monitor ],
@@ -125,6 +125,7 @@ table \&agent => { @copies, @standby, action('promote'), acts => $steps },
     [ 'a child requests a checkpoint',         'Election::*, *promote, *(CHECKPOINT *), exit 0', fork => 0 ],
     [ 'a pair is synchronous before that',     'Election::*, Pair::allow*, *promote, Pair::await_standby, *(CHECKPOINT *), exit 0', fork => 0, @pair, 'Election::list_rivals' => 1 ],
     [ 'unless the other copy is lost',         'Election::*, Pair::allow*, *promote, *(CHECKPOINT *), exit 0', fork => 0, @pair, 'Election::list_rivals' => 0 ],
+    [ 'another collation version is refused',  'exit 1, says *differs', @pair, './data.other-collation' => '', 'Collation::check_promotion' => 'differs' ],
     [ 'the sole copy holds no election',       'Pair::*, *promote, exit 0', @pair, 'Pair::is_sole' => 1 ],
     [ 'nor does a switchover',                 'Pair::*, *promote, *note_promotion, exit 0', @pair, 'Switchover::begin_action' => 1 ],
     [ 'a stopped server is started first',     '*start_standby, Election::*, *promote, exit 0', readlink => undef ],

@@ -21,6 +21,7 @@ table update => { TUCHANKA_CIB => 'cib', 'Server::ask' => list( [ [qw(b streamin
     [ 'and while a standby is missing',     'output, output, =', acts => 'output set_score', @gone, stored( 1001, -1000 ) ],
     [ 'a lost standby loses its score',     'set_score(b -1000), =', @gone ],
     [ 'and gets it back if it connects now', 'set_score(b -1000), set_score(b 1000), =', 'Server::ask' => [ list( [] ), list( [ [qw(b streaming 0)] ] ) ] ],
+    [ 'other collations are the last choice', 'set_score(b 1), =', args => [ 0, 'b' ] ],
     [ 'an offline node keeps its score',    '=', @gone, stored( 1001, 1000, 'a' ) ],
     [ 'no answer changes nothing',          '=', 'Server::ask' => undef, stored( 1, 1 ) ],
     [ 'a low primary rises first',          'set_score(a 1001), set_score(b 1000), =', stored( 1,    -1 ) ],
