@@ -38,8 +38,9 @@ bootstrap:
     - type: logical
     postgresql:
       use_pg_rewind: true
-      remove_data_directory_on_rewind_failure: true
-      remove_data_directory_on_diverged_timelines: true
+      # The script for pg_rewind sets data aside that it cannot rewind.
+      remove_data_directory_on_rewind_failure: false
+      remove_data_directory_on_diverged_timelines: false
       use_slots: true
       parameters:
         max_connections: "100"
@@ -62,6 +63,8 @@ postgresql:
     no_params: true
   basebackup:
   - checkpoint: fast
+  # patroni-guard marks a standby whose collation version differs from the primary's.
+  pre_promote: test ! -e /var/lib/postgresql/17/krogan2.other-collation
   bin_dir: /usr/lib/postgresql/17/bin
   bin_name:
     pg_isready: /etc/patroni/17-krogan2.pg_isready
