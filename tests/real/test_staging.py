@@ -62,6 +62,9 @@ def copy_an_earlier_state(bed: Bed) -> None:
     bed.refuse(*REFRESH, "--directory", "/var/log", code="directory-not-empty")
     then = in_production(bed, "select at from marks")
     assert json.loads(bed.tuchanka(*REFRESH, "--at", then, "--json").stdout)["refreshed"]
+    assert add_order(bed, ADDRESS) == ""
+    bed.on(HOST, f"echo \"alter role app password 'app';\" >> {DIRECTORY}/staging.sql")
+    run_as_postgres(bed, HOST, f"\\include {DIRECTORY}/staging.sql")
     assert add_order(bed, ADDRESS) == "2"
     assert run_as_postgres(bed, HOST, ORDERS, "show work_mem").split() == ["0,1", "12MB"]
     bed.refuse(*REFRESH[:-1], code="not-confirmed")

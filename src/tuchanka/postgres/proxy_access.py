@@ -18,8 +18,20 @@ ACCEPT_KEY = "proxy.accept_networks"
 BREACH_HINT = f"use pooling, give all client_networks the same rules, or list the network in {ACCEPT_KEY}"
 
 
+def list_client_rules(topology: Topology, instance: Instance) -> tuple[str, ...]:
+    """Return the lines of pg_hba.conf that decide on the instance's clients, in the order of pg_hba.j2."""
+    networks = expand_networks(topology, instance.client_networks)
+    return (
+        *_list_service_rules(topology, instance, instance.home, for_standbys=False),
+        *(["hostnossl all,replication all all reject"] if instance.ssl == "required" else []),
+        *instance.hba,
+        *(instance.inherited.hba if instance.inherited else ()),
+        *(f"host all all {network} scram-sha-256" for network in networks),
+    )
+
+
 def find_proxy_rules(topology: Topology, instance: Instance) -> ProxyRules:
-    """Return the rules of the instance's proxies. The lines have the order of pg_hba.j2."""
+    """Return the rules of the instance's proxies."""
     if not (proxy := instance.proxy):
         return ProxyRules((), (), (), (), ())
     declared, accepted = (
@@ -30,13 +42,7 @@ def find_proxy_rules(topology: Topology, instance: Instance) -> ProxyRules:
         )
         for networks in (instance.client_networks, proxy.accept_networks)
     )
-    lines = (
-        *_list_service_rules(topology, instance, instance.home, for_standbys=False),
-        *(["hostnossl all,replication all all reject"] if instance.ssl == "required" else []),
-        *instance.hba,
-        *(instance.inherited.hba if instance.inherited else ()),
-        *(f"host all all {network} scram-sha-256" for network in declared),
-    )
+    lines = list_client_rules(topology, instance)
     hosts = [topology.machine(name) for name in proxy.machines]
     addresses = tuple(host.address for host in hosts)
     shared = tuple(host.address for host in hosts if host not in topology.services)

@@ -26,12 +26,13 @@ from tuchanka.services.archive.service import SERVER
 
 SWITCH = Path(__file__).with_name("switch.sh").read_text(encoding="utf-8")
 PLATFORM = 'echo "$(uname -m) with $(getconf GNU_LIBC_VERSION)"'
-# Arguments: the directory, its marker, the marker's text, and the host's name.
+# Arguments: the directory, its marker, the marker's text, the host's name, and the user's script.
 CLAIM = """\
 cd "$0"
 [ -L "$1" ] || ln -s "$2" "$1"
 sync .
 umask 077
+[ -e "$4" ] || echo "-- Each refresh runs this file. Example: alter role app password 'for-staging';" > "$4"
 [ -s server.crt ] || openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 3650 -subj "/CN=$3" \\
     -keyout server.key -out server.crt
 sync server.key server.crt .
@@ -116,7 +117,7 @@ async def prepare_host(deployment: Deployment, host: Node, copy: StagingCopy) ->
     await supply_outside_server(deployment, instance, host)
     await storage.run_as_root(host, "give", (copy.directory,))
     name = copy.host.rpartition("@")[2][:64]
-    await host.run(["sh", "-ec", CLAIM, copy.directory, copy.marker, copy.source, name], user="postgres")
+    await host.run(["sh", "-ec", CLAIM, copy.directory, copy.marker, copy.source, name, copy.script], user="postgres")
 
 
 async def switch_to(host: Node, copy: StagingCopy, generation: str) -> None:

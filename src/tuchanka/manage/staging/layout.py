@@ -13,11 +13,14 @@ from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.sizes import size
 from tuchanka.base.system_paths import PATHS
 from tuchanka.machines.systems.system import UNITS
+from tuchanka.manage.staging.logins import narrow_rules
 from tuchanka.node.archive import apart
 from tuchanka.node.archive.restore import RESERVE_BYTES
 from tuchanka.postgres import standalone
 from tuchanka.postgres.config import list_secret_settings
+from tuchanka.postgres.proxy_access import list_client_rules
 from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Topology
 from tuchanka.topology.values import controlled
 
 GENERATIONS = ("a", "b")
@@ -55,7 +58,7 @@ WantedBy=multi-user.target
 
 @dataclass(frozen=True, slots=True)
 class StagingCopy:
-    """The copy of a ``deployment``'s instance on the SSH ``host``; clients may connect from the ``networks``."""
+    """The copy of a ``deployment``'s instance on the SSH ``host``; any ``networks`` replace production's rules."""
 
     deployment: str
     instance: Instance
@@ -75,6 +78,11 @@ class StagingCopy:
     def marker(self) -> str:
         """The link without which nothing in the directory is ever deleted."""
         return f"{self.directory}/staging-copy-of"
+
+    @property
+    def script(self) -> str:
+        """The user's SQL, which runs in each new copy before that serves."""
+        return f"{self.directory}/staging.sql"
 
     @property
     def name(self) -> str:
@@ -111,9 +119,7 @@ def describe_copy(
         allowed = tuple(str(ip_network(network)) for network in networks)
     except ValueError as error:
         raise InputError(str(error), where="--allow", hint="pass a network such as 10.1.0.0/16") from error
-    return StagingCopy(
-        deployment, instance, host, port or instance.port, directory.rstrip("/"), allowed or ("samenet",)
-    )
+    return StagingCopy(deployment, instance, host, port or instance.port, directory.rstrip("/"), allowed)
 
 
 def find_serving_generation(copy: StagingCopy, facts: Mapping[str, str]) -> str:
@@ -185,9 +191,11 @@ def render_conf(copy: StagingCopy, paths: InstancePaths, production: str, port: 
     return heading + select_settings(production) + standalone.render_settings(defaults | fixed)
 
 
-def render_hba(copy: StagingCopy) -> str:
-    """Return pg_hba.conf."""
-    return "local all all peer\n" + "".join(f"hostssl all all {network} scram-sha-256\n" for network in copy.networks)
+def render_hba(copy: StagingCopy, topology: Topology) -> str:
+    """Return pg_hba.conf, which admits the copy's ``networks``, or else at most production's clients."""
+    allowed = [f"hostssl all all {network} scram-sha-256" for network in copy.networks]
+    rules = allowed or narrow_rules(list_client_rules(topology, copy.instance))
+    return "".join(f"{rule}\n" for rule in ("local all all peer", *rules))
 
 
 def render_unit(copy: StagingCopy, paths: InstancePaths) -> str:

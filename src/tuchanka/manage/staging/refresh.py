@@ -14,11 +14,13 @@ from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.deployment.shared_state import server_of
 from tuchanka.machines.base import Node
 from tuchanka.machines.servers import Server
+from tuchanka.manage.install.borrowed_files import borrow_missing
 from tuchanka.manage.leave.plain_server import render_role_removal
 from tuchanka.manage.staging import host as hosts
 from tuchanka.manage.staging import layout
 from tuchanka.manage.staging.archive_access import Access, check_access, choose_access, lend_archive
 from tuchanka.manage.staging.layout import GENERATIONS, StagingCopy
+from tuchanka.manage.staging.logins import replace_passwords
 from tuchanka.node.archive import apart
 from tuchanka.node.archive.attempts import try_backups
 from tuchanka.node.archive.contents import info
@@ -32,9 +34,6 @@ from tuchanka.node.archive.target import RecoveryPoint, Target
 from tuchanka.node.postgres import storage
 from tuchanka.node.postgres.long_work import psql_long, run_long
 from tuchanka.postgres.single_server import read_as_postgres
-
-FORGET_PUBLISHERS = "update pg_subscription set subconninfo = '';\n"
-"""Follows ``apart.CUT_OFF``; the connection strings may have passwords."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,6 +94,7 @@ async def refresh_copy(deployment: Deployment, planned: Refresh, progress: Progr
     """
     copy, host = planned.copy, server_of(deployment.topology, planned.copy.host)
     new, old = reversed(GENERATIONS) if planned.serving == GENERATIONS[0] else GENERATIONS
+    await borrow_missing(deployment)  # the archive's passphrase and CA
     with progress.step("install", copy.host):
         await hosts.prepare_host(deployment, host, copy)
         await hosts.delete_generation(host, copy, new)
@@ -161,14 +161,15 @@ async def _recover(
     texts = {
         auto_conf: layout.select_recovery_settings(altered),
         f"{paths.config}/postgresql.conf": layout.render_conf(copy, paths, production, port, serves=False),
-        f"{paths.config}/pg_hba.conf": layout.render_hba(copy),
+        f"{paths.config}/pg_hba.conf": layout.render_hba(copy, deployment.topology),
         f"{paths.config}/pg_ident.conf": "",
     }
     await _write(host, texts)
 
     async def cut_off(recovered: Recovered) -> Recovered:
-        statements = apart.CUT_OFF + FORGET_PUBLISHERS + render_role_removal(deployment.topology, instance)
+        statements = apart.CUT_OFF + render_role_removal(deployment.topology, instance)
         await psql_long(host, port, statements, what="the removal of the cluster's roles")
+        await replace_passwords(host, port, copy.script)
         return recovered
 
     recovered = await isolated.replay(port, cut_off)
@@ -191,7 +192,7 @@ async def has_copy(deployment: Deployment, copy: StagingCopy) -> bool:
 
 
 async def remove_copy(deployment: Deployment, copy: StagingCopy, progress: Progress) -> None:
-    """Delete the unit and the data of a copy that ``has_copy`` has found; its certificate and staging.conf stay."""
+    """Delete the unit and the data of a copy that ``has_copy`` has found; its certificate and staging.* stay."""
     host = server_of(deployment.topology, copy.host)
     with progress.step("remove", copy.host):
         await hosts.remove_unit(host, copy)

@@ -66,7 +66,10 @@ def staging_refresh(
     allow: Annotated[
         list[str] | None,
         typer.Option(
-            "--allow", metavar="CIDR", help="Admit clients from this network.", show_default="the host's subnets"
+            "--allow",
+            metavar="CIDR",
+            help="Admit every role from this network, in place of production's rules.",
+            show_default="production's rules",
         ),
     ] = None,
     directory: Directory = "",
@@ -89,7 +92,7 @@ def staging_refresh(
 ) -> None:
     """Make or replace a staging copy from the archive.
 
-    The copy can't write to the archive, runs no jobs, and opens no connections.
+    The copy can't write to the archive, runs no jobs, opens no connections, and has none of production's passwords.
 
     Example: [bold]tuchanka --topology my.toml staging refresh shop test1 --yes[/]
     """
@@ -114,6 +117,7 @@ def staging_refresh(
             recovered = run(refresh_copy(deployment, planned, progress))
         warnings, planned = recovered.warnings, replace(planned, point=recovered.point)
         lines = [f"{instance}: {recovered}", f"{host}: {copy.name}.service serves the copy on port {copy.port}"]
+        lines.append(f"{host}: roles have only the passwords that {copy.script} sets")
     place = {"instance": instance, "host": host, "port": copy.port, "directory": copy.directory, "unit": copy.name}
     point = planned.point.summarize() if planned.point else {}
     show_result(context, {**place, **point, "warnings": warnings, "refreshed": not dry_run}, *map(Text, lines))
