@@ -13,9 +13,12 @@ from tuchanka.api.opening import lock_servers
 from tuchanka.api.running import run
 from tuchanka.base.errors import TuchankaError
 from tuchanka.cluster.deployment.folder import STAGES, keep_topology
+from tuchanka.cluster.deployment.inherited import record_inheritance
+from tuchanka.cluster.deployment.record import with_record
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.manage.apply import changes
 from tuchanka.manage.install import machines, renewal
+from tuchanka.topology.single_server import Inheritance
 from tuchanka.ui.cli.context import TerminalFrontend
 
 
@@ -30,6 +33,10 @@ def obey(lab: Servers, file: Path, verb: str, *words: str) -> None:
         for node in lab.nodes(lab.topology.clusters[0]):
             run(node.put(machines.given_secrets(lab, node.name)))
             run(node.run(["sh", "-c", "cd /etc/tuchanka; ! test -e keytabs || base64 -d keytabs > postgres.keytab"]))
+    elif verb == "take-over":
+        run(lab.machine("pg2").put(machines.all_secrets(lab, "pg2") | with_record({})))
+        rules = ("host all all ::1/128 md5", "host all all all ldap ldapserver=ldap ldapbindpasswd=bound")
+        record_inheritance(lab.path, {"shop": Inheritance("main", 17, {"app.token": "t0ken", "app.a": "b"}, rules)})
     elif verb == "secrets":
         print(sorted(machines.given_secrets(lab, words[0]).items()), end=" ")
     elif verb == "renew":

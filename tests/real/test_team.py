@@ -17,6 +17,8 @@ import pytest
 from tests.conftest import ROOT
 from tests.patience import HANGS_S, until
 from tests.real.loopback import EXAMPLE, Sshd, sshd, sshds, write_ssh_config
+from tuchanka.base.instance_paths import PGPASS, SPARE_PGPASS
+from tuchanka.services.base import TLS_KEY
 
 # Not `apart`, so that the runs of scripts/test end at about the same time.
 pytestmark = pytest.mark.lab
@@ -283,6 +285,29 @@ def test_a_colleague_gets_the_newest_topology(ann: Administrator, bob: Administr
     got = bob.tuchanka("topology", "--from", "pg1", "--ssh-config", bob.config)
     assert got.stdout == ann.file.read_text().replace('"ssh_config"', f'"{bob.config}"'), got.stderr
     assert "specify a node" in bob.tuchanka("topology", "--from", "qw", "--ssh-config", bob.config).stderr
+
+
+def test_commands_without_the_lock_store_no_secret(ann: Administrator, bob: Administrator) -> None:
+    ann.do("take-over")
+    state = state_on(ann.servers["pg1"])
+    keys = [state[f"secrets/{name}.key"].splitlines()[1] for name in ("ca", "pg2")]
+    secrets = [*keys, *map(str.encode, json.loads(state["secrets/secrets.json"]).values()), b"=bound", b"t0ken"]
+    assert bob.tuchanka("topology", "--from", "pg1", "--ssh-config", bob.config).returncode == 0
+    assert bob.tuchanka("--topology", bob.file, "status").returncode in {1, 3}  # there is no cluster
+
+    ann.servers["pg2"].console(f"echo >> {SPARE_PGPASS}")
+    planned = bob.tuchanka("--topology", bob.file, "--json", "plan")
+    assert planned.stdout, planned.stderr
+    differing = {entry["subject"] for entry in json.loads(planned.stdout)["differences"]}
+    assert differing & {SPARE_PGPASS, PGPASS, TLS_KEY} == {SPARE_PGPASS}
+    stored = b"".join(file.read_bytes() for file in bob.home.rglob("*") if file.is_file())
+    assert state["secrets/ca.pem"] in stored
+    assert [secret for secret in secrets if secret in stored] == []
+
+    assert bob.tuchanka("--topology", bob.file, "roles", "certificate", "app", "--into", bob.home).returncode == 0
+    changed = state_on(ann.servers["pg1"])
+    assert changed["secrets/role-app.pem"] == (bob.home / "app.pem").read_bytes()
+    assert [name for name in state if changed[name] != state[name]] == ["version"]
 
 
 SECRET_FILES = """

@@ -1,5 +1,6 @@
 """One administrator has the last release, and another has this version. Needs git and the network."""
 
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -38,6 +39,9 @@ def test_the_last_release_works_until_this_version_records_a_change(tmp_path: Pa
             administrator.do("run pg1 true")
         assert state_on(servers["pg1"]) == deployed
 
+        # The release must not take a copy without secrets for the whole state.
+        shutil.rmtree(ann.home / "state")
+        assert "first" in ann.tuchanka("--topology", ann.file, "plan", "--log").stdout
         run_release("change second\n").check_returncode()
         bob.do("change third")
         migrated = state_on(servers["pg1"])

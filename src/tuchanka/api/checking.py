@@ -36,7 +36,7 @@ def _predict_password_files(topology: Topology, *, is_change: bool) -> Topology:
     """
     if not topology.on_servers or topology.adopted:
         return topology
-    topology, clusters = with_recorded_inheritance(Servers(topology).path, topology), []
+    topology, clusters = with_recorded_inheritance(Servers(topology).folder, topology), []
     for cluster in topology.clusters:
         instances = cluster.instances
         if is_change or any(instance.data_from for instance in instances):

@@ -299,7 +299,7 @@ class Deployment:
         """
 
         def measure(call: Call) -> results.Downtime:
-            deployment = open_as_deployed(call)
+            deployment = open_as_deployed(call, with_secrets=True)
             cluster = deployment.topology.cluster_with_instance(instance)
             measured = cluster.instance(instance)
             with call.frontend.show_progress() as progress:

@@ -3,9 +3,8 @@
 from pathlib import Path
 
 from tuchanka.base.errors import DeploymentError
-from tuchanka.cluster.deployment import state_copy
 from tuchanka.cluster.deployment.servers import folder_of
-from tuchanka.cluster.deployment.shared_state import STATE, fetch_state, node_names, server_of, show_version
+from tuchanka.cluster.deployment.shared_state import fetch_state, node_names, read_files, server_of, show_version
 from tuchanka.machines.servers import server
 from tuchanka.migrations.topology import upgrade_topology
 from tuchanka.topology.edit import set_key
@@ -26,7 +25,7 @@ def adapt_ssh(text: str, topology: Topology, config: str | None, host: str, addr
 async def download_topology(host: str, config: str | None) -> str:
     """Return the newest topology text on the nodes that answer; raise if ``host`` is unreachable or no node."""
     first = server(host, host, config)
-    files = state_copy.unpack(await first.get(STATE), host) if (await show_version(first)).stdout.strip() else {}
+    files = await read_files(first) if (await show_version(first)).stdout.strip() else {}
     if KEPT not in files:
         hint = (
             "specify a node, not the witness; for a cluster that tuchanka did not deploy, use 'tuchanka adopt HOST'"

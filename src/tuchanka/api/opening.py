@@ -238,10 +238,12 @@ def open_as_described(call: Call) -> Lab | Servers:
     return Servers(topology, copy=copy)
 
 
-def open_as_deployed(call: Call) -> Lab | Servers:
-    """Return the lab, or the servers with their applied topology; raise ``DeploymentError`` if undeployed."""
+def open_as_deployed(call: Call, *, with_secrets: bool = False) -> Lab | Servers:
+    """Return the lab, or the servers as ``open_servers`` does; raise ``DeploymentError`` if undeployed."""
     topology, _ = load_topology(call)
-    return _require_deployed(call, open_servers(call), topology) if topology.on_servers else open_lab(call)
+    if not topology.on_servers:
+        return open_lab(call)
+    return _require_deployed(call, open_servers(call, with_secrets=with_secrets), topology)
 
 
 def _require_deployed(call: Call, servers: Servers, wanted: Topology) -> Servers:
@@ -256,8 +258,10 @@ def _require_deployed(call: Call, servers: Servers, wanted: Topology) -> Servers
     return servers
 
 
-def open_servers(call: Call, hold: Hold | None = None) -> Servers:
+def open_servers(call: Call, hold: Hold | None = None, *, with_secrets: bool = False) -> Servers:
     """Return the servers with the topology that was applied last, or before the first ``apply`` with the call's.
+
+    Without a ``hold``, the secrets and the topology's missing files are fetched only ``with_secrets``, into memory.
 
     Raises:
         MachineError: no node answers.
@@ -268,7 +272,8 @@ def open_servers(call: Call, hold: Hold | None = None) -> Servers:
         run(hold.take(node_names(hold.topology)))
         folder = hold.folder = replace(hold.folder, relative_to=call.topology_folder)
     else:
-        folder = run(fetch_state(_find_copy(wanted), [server_of(wanted, name) for name in node_names(wanted)]))
+        nodes = [server_of(wanted, name) for name in node_names(wanted)]
+        folder = run(fetch_state(_find_copy(wanted), nodes, with_secrets=with_secrets))
         folder = replace(folder, relative_to=call.topology_folder)
     hide_secrets(folder)
     servers = Servers(with_recorded_family(folder.path, wanted), hold=hold, copy=folder)
@@ -287,7 +292,7 @@ def open_servers(call: Call, hold: Hold | None = None) -> Servers:
         )
         raise DeploymentError(what, where=f"{wanted.source}: name", hint=hint, code="other-deployment")
     servers = servers.at(reach_like(applied, wanted))
-    if missing_files(servers.topology):
+    if (hold or with_secrets) and missing_files(servers.topology):
         run(borrow_missing(replace(servers, hold=None)))
     return servers
 
@@ -303,7 +308,8 @@ def borrow_files(call: Call) -> None:
     topology, _ = load_topology(call)
     if topology.on_servers and not topology.adopted and missing_files(topology):
         with suppress(TuchankaError):  # the files are then reported as missing
-            open_servers(call)
+            if (servers := open_servers(call)).is_deployed:
+                run(borrow_missing(servers))
 
 
 def open_lab(call: Call, *, create: bool = False) -> Lab:

@@ -60,7 +60,7 @@ def plan_changes(call: Call) -> Proposal:
         refusals = map(str, adopted.plan.obstacles)
         return Proposal(topology, adopted.plan, adopted.steps, next(refusals, ""))
     prepare_change(call, topology)
-    deployment = open_servers(call) if topology.on_servers else open_lab(call)
+    deployment = open_servers(call, with_secrets=True) if topology.on_servers else open_lab(call)
     changes = read_journal(deployment.path).reports
     for change in changes:
         unless = f"; if that command has ended: {change.abandon().advise()}" * (change.state == "running")

@@ -173,7 +173,7 @@ def test_inherited_settings_are_no_keys_and_survive_in_the_state(told: SingleSer
     assert instance.settings["shared_preload_libraries"] == "pg_stat_statements,pg_cron"
     record = replace(derive_inheritance(told, instance, needs_hints=False), packages=("postgresql-{}-postgis-3",))
     record_inheritance(tmp_path, {"shop": record})
-    assert read_inheritance(tmp_path) == {"shop": record}
+    assert read_inheritance(StateFolder(tmp_path)) == {"shop": record}
     packages = needs_of(with_inheritance(plain, {"shop": record}), "pg2").packages
     assert f"postgresql-{told.version}-postgis-3" in packages
 

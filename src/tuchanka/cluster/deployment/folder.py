@@ -39,10 +39,13 @@ class StateFolder:
     """The state folder of a lab, or a local copy of the state of servers; ``path`` is absolute.
 
     Each administrator of servers has the topology's files in a directory of their own, ``relative_to``.
+    ``in_memory`` is ``None`` if the folder has the secrets. Otherwise it maps the name of each secret file that
+    this command has fetched to its text; see ``shared_state.fetch_state``.
     """
 
     path: Path
     relative_to: Path | None = field(default=None, compare=False)
+    in_memory: Mapping[str, str] | None = field(default=None, compare=False, repr=False)
 
     @property
     def marker(self) -> Path:

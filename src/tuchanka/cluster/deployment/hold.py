@@ -172,7 +172,7 @@ class Hold:
             if version.serial and version.deployment != self._deployment:
                 hint = "correct its Host entry in the SSH configuration"
                 raise DeploymentError("belongs to another deployment", where=name, hint=hint, code="other-deployment")
-        await update_copy(self.folder, self._servers(self._nodes), nodes, witnessed, reserved=True)
+        await update_copy(self.folder, self._servers(self._nodes), nodes, witnessed)
 
     def _admit(self, voters: set[str], failed: Sequence[TuchankaError]) -> set[str]:
         """Return the machines whose locks count from now on.

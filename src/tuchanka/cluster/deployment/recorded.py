@@ -15,7 +15,7 @@ from tuchanka.topology.types import Topology
 def as_applied(folder: StateFolder, topology: Topology) -> Topology:
     """Return the topology with its recorded timeouts, settings, OS family, node IDs and watchdog reset factors."""
     profile_was = folder.read_profiles().get(topology.profile, {})
-    topology = with_recorded_inheritance(folder.path, with_recorded_sizes(folder.path, topology))
+    topology = with_recorded_inheritance(folder, with_recorded_sizes(folder.path, topology))
     topology = with_recorded_family(folder.path, topology)
     topology = with_recorded_ids(folder.path, topology)
     return with_factors(replace(topology, profile_was=profile_was), read_record(folder.path).applied)

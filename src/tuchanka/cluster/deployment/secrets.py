@@ -9,6 +9,7 @@ from ipaddress import IPv4Address
 from pathlib import Path
 
 from tuchanka.base.certificates import list_certificates
+from tuchanka.base.errors import DeploymentError
 from tuchanka.base.files import File, write_atomically
 from tuchanka.cluster.deployment.archive_ids import ArchiveIds, make_archive_id, write_archive_ids
 from tuchanka.cluster.deployment.folder import StateFolder
@@ -52,15 +53,28 @@ class Secrets:
 
 def hide_secrets(folder: StateFolder) -> None:
     """Keep the lab's secrets out of the log of this command."""
-    hide((PASSWORDS.read(folder.path) or {}).values())
+    hide(_read_passwords(folder).values())
+
+
+def _read_passwords(folder: StateFolder) -> dict[str, str]:
+    """Return name → password, from memory if this command has fetched them, and otherwise from the folder."""
+    if folder.in_memory and PASSWORDS.name in folder.in_memory:
+        return PASSWORDS.parse(folder.path, folder.in_memory[PASSWORDS.name])
+    return PASSWORDS.read(folder.path) or {}
 
 
 def ensure_secrets(folder: StateFolder, services: Collection[str], anew: Collection[str] = ()) -> Secrets:
-    """Return the secrets of ``OF_ALL`` and ``services``. Generate those that are missing, or are in ``anew``."""
-    passwords = PASSWORDS.read(folder.path) or {}
+    """Return the secrets of ``OF_ALL`` and ``services``. Generate those that are missing, or are in ``anew``.
+
+    A copy without the secrets stores none of them, and raises ``DeploymentError`` unless they were fetched.
+    """
+    is_stored = folder.in_memory is None
+    if folder.in_memory is not None and PASSWORDS.name not in folder.in_memory:
+        raise DeploymentError("this command has not fetched the deployment's passwords", where=str(folder.path))
+    passwords = _read_passwords(folder)
     missing = ({*OF_ALL, *services} - passwords.keys()) | {*anew}
     if missing:
-        if PASSPHRASE in missing:  # the deployment has never had an archive
+        if is_stored and PASSPHRASE in missing:  # the deployment has never had an archive
             write_archive_ids(folder, ArchiveIds(make_archive_id()))
         # corosync-keygen(8): at least 128 bytes; text serves as well as any other bytes.
         made = {
@@ -68,7 +82,8 @@ def ensure_secrets(folder: StateFolder, services: Collection[str], anew: Collect
             for name in sorted(missing)
         }
         passwords |= made
-        PASSWORDS.write(folder.path, passwords)
+        if is_stored:
+            PASSWORDS.write(folder.path, passwords)
     hide(passwords.values())
     return Secrets(passwords["replication"], passwords["corosync_key"], {name: passwords[name] for name in services})
 
@@ -192,20 +207,21 @@ def certificate_files(folder: StateFolder, topology: Topology, machine: AnyMachi
     A node's is for the VIPs as well, whichever it has; PostgreSQL's group may read its key.
     """
     ca = authority(folder, topology)
-    certificate, key = folder.secrets / f"{machine.name}.pem", folder.secrets / f"{machine.name}.key"
-    if not certificate.exists():
+    file = folder.secrets / f"{machine.name}.pem"
+    if folder.in_memory is None and not file.exists():
         vips = [vip for cluster in topology.clusters for instance in cluster.instances for vip in instance.vips]
         # HAProxy passes TLS on, so its clients verify the proxy's name in the node's certificate.
         proxies = [host for host in list_proxy_hosts(topology) if host != machine]
         named: list[AnyMachine | Vip] = [machine, *vips, *proxies] if topology.is_node(machine.name) else [machine]
         hosts = _list_hosts(topology, named)
-        _write_certificate(certificate, *make_certificate(machine.name, "machine", hosts, authority=ca))
-    key_file = File(key.read_text(), mode=0o600)
+        _write_certificate(file, *make_certificate(machine.name, "machine", hosts, authority=ca))
+    certificate, key = _read_certificate(folder, file)
+    key_file = File(key, mode=0o600)
     proxied = list_proxied(topology, machine.name)
     has_postgres = topology.is_node(machine.name) or topology.is_replica(machine.name)
     if has_postgres or proxied or (topology.archive and topology.archive.host == machine.name):
         key_file = replace(key_file, mode=0o640, group="postgres")
-    files = {TLS_CERTIFICATE: File(certificate.read_text() + list_certificates(ca.read_text())[0]), TLS_KEY: key_file}
+    files = {TLS_CERTIFICATE: File(certificate + list_certificates(ca.read_text())[0]), TLS_KEY: key_file}
     for cluster in (topology.cluster_with_instance(instance.name) for instance in proxied):
         if cluster.traits.has_etcd:
             files[PATRONI_CA_OF.format(cluster.name)] = File(ensure_patroni_authority(folder, cluster).read_text())
@@ -231,14 +247,14 @@ def _patroni_files(folder: StateFolder, topology: Topology, machine: AnyMachine)
     if cluster is None:
         return {}
     ca = ensure_patroni_authority(folder, cluster)
-    certificate = folder.secrets / f"patroni_{cluster.name}_for_{machine.name}.pem"
-    if not certificate.exists():
+    file = folder.secrets / f"patroni_{cluster.name}_for_{machine.name}.pem"
+    if folder.in_memory is None and not file.exists():
         hosts: list[Host] = [*_list_hosts(topology, [machine]), "localhost", IPv4Address("127.0.0.1")]
-        _write_certificate(certificate, *make_certificate(machine.name, "machine", hosts, authority=ca))
-    key = certificate.with_suffix(".key").read_text()
+        _write_certificate(file, *make_certificate(machine.name, "machine", hosts, authority=ca))
+    certificate, key = _read_certificate(folder, file)
     files = {
         PATRONI_CA: File(ca.read_text()),
-        PATRONI_CERTIFICATE: File(certificate.read_text()),
+        PATRONI_CERTIFICATE: File(certificate),
         ETCD_KEY: File(key, mode=0o640, group="etcd"),
     }
     if topology.is_node(machine.name):
@@ -262,6 +278,15 @@ def forget_role_certificates(folder: StateFolder) -> None:
 def authority_files(folder: StateFolder, topology: Topology) -> dict[str, File]:
     """Return path → file of the CA's certificate, by which a machine verifies the deployment's certificates."""
     return {LAB_CA: File(authority(folder, topology).read_text())}
+
+
+def _read_certificate(folder: StateFolder, file: Path) -> tuple[str, str]:
+    """Return a certificate and its key. A copy without the CA's key can't make a missing one: both are then empty."""
+    key = file.with_suffix(".key")
+    if folder.in_memory is None:
+        return file.read_text(), key.read_text()
+    key_text = folder.in_memory.get(str(key.relative_to(folder.path)), "")
+    return (file.read_text(), key_text) if file.exists() else ("", "")
 
 
 def _write_certificate(file: Path, certificate: str, key: str) -> None:

@@ -4,17 +4,20 @@ Each node has the whole state. A witness may serve several deployments and gets 
 a lock, and the version of the newest state.
 """
 
+import re
 import uuid
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from tuchanka.base.files import printable
 from tuchanka.base.quoting import with_variables
 from tuchanka.base.runner import Completed
 from tuchanka.base.waiting import apart
 from tuchanka.cluster.deployment import state_copy
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.majority import Version, deployment_of, to_fetch, version_in
+from tuchanka.machines.providers.machine import GET_S
 from tuchanka.machines.servers import Server, server
 from tuchanka.machines.ssh import ENDED
 from tuchanka.topology.types import Topology
@@ -77,23 +80,33 @@ def choose_copy(
 
 
 async def update_copy(
-    folder: StateFolder,
-    nodes: Sequence[Server],
-    versions: Mapping[str, Version],
-    witnessed: Collection[Version] = (),
-    *,
-    reserved: bool = False,
+    folder: StateFolder, nodes: Sequence[Server], versions: Mapping[str, Version], witnessed: Collection[Version]
 ) -> None:
-    """Fetch the state into ``folder`` if a node has a newer one; ``reserved``: the caller has reserved it."""
+    """Fetch the whole state into ``folder``, which the caller has reserved, if a node has a newer state."""
     if newest := to_fetch(state_copy.read_version(folder), versions, witnessed):
         packed = await next(node for node in nodes if node.name == newest).get(STATE)
-        state_copy.replace_copy(folder, state_copy.unpack(packed, newest), reserved=reserved)
+        state_copy.replace_copy(folder, state_copy.unpack(packed, newest))
     if state_copy.read_version(folder).serial:
         state_copy.write_routes(folder, [node.route for node in nodes])
 
 
-async def fetch_state(last: StateFolder, nodes: Sequence[Server]) -> StateFolder:
+async def read_files(
+    node: Server, withheld: re.Pattern[str] = state_copy.SECRET_FILES
+) -> dict[str, tuple[bytes, int]]:
+    """Return name → content and mode of a node's state; files whose names match ``withheld`` don't leave the node."""
+    # Not by ``run``, which writes the output into the log.
+    argv = ["sh", "-ec", STATE_SCRIPT, "read-state", "", withheld.pattern]
+    status, output, errors = await node.execute(argv, b"", None, GET_S)
+    if status != 0:
+        reason = errors.decode(errors="replace").strip().partition("\n")[0]
+        raise state_copy.make_state_error(node.name, f"is damaged ({printable(reason)})")
+    return state_copy.unpack_listed(output, node.name)
+
+
+async def fetch_state(last: StateFolder, nodes: Sequence[Server], *, with_secrets: bool = False) -> StateFolder:
     """Return the local copy for these nodes, as new as those that answer have it; no lock is taken.
+
+    No secret is written to the copy. ``with_secrets`` fetches all but the CAs' keys, into memory.
 
     Raises:
         MachineError: no node answers.
@@ -107,7 +120,13 @@ async def fetch_state(last: StateFolder, nodes: Sequence[Server]) -> StateFolder
     if not answers:
         raise failed[0]
     folder, _ = choose_copy(last, nodes, dict(answers))
-    await update_copy(folder, nodes, {name: version_in(shown.stdout) for name, shown in answers})
+    local = state_copy.read_version(folder)
+    if newest := to_fetch(local, {name: version_in(shown.stdout) for name, shown in answers}):
+        withheld = state_copy.AUTHORITY_KEYS if with_secrets else state_copy.SECRET_FILES
+        files = await read_files(next(node for node in nodes if node.name == newest), withheld)
+        folder = replace(folder, in_memory=state_copy.replace_public_files(folder, files))
+    if newest or local.serial:
+        state_copy.write_routes(folder, [node.route for node in nodes])
     return folder
 
 

@@ -17,6 +17,16 @@ state)
     test -d "$home" || exit "$untouched"
     version
     ;;
+read-state)
+    # Prints a list of the state's files, an empty line, and their contents. Run with sh -e.
+    # Further argument: a regular expression for the names of the files that stay on the node.
+    exec 9< "$file" # another command may replace the file meanwhile
+    withheld=$(tar --list --file=/dev/fd/9 | grep -xE "$2") || true
+    read_state() { echo "$withheld" | tar --file=/dev/fd/9 --anchored --no-wildcards --exclude-from=- "$@"; }
+    LC_ALL=C read_state --list --verbose --quoting-style=literal
+    echo
+    read_state --extract --to-stdout
+    ;;
 lock)
     # Takes the lock, or prints its holder if that is another process. Run with sh -e.
     # Further arguments: the mark of the login, and the description of its user.

@@ -1,13 +1,15 @@
 """An administrator's local copy of the state that the nodes of a deployment keep.
 
 Each deployment has the directory ``NAME.ID``, so deployments of the same name share nothing. The copy's ``version``
-file names the state on the nodes from which the copy descends.
+file names the state on the nodes from which the copy descends. A copy that was fetched without the secrets has no
+version, so a command that locks the servers replaces it, and never publishes it.
 """
 
 import fcntl
 import hashlib
 import io
 import json
+import re
 import tarfile
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
@@ -17,6 +19,8 @@ from typing import IO
 from tuchanka.base.errors import DeploymentBusy, DeploymentError
 from tuchanka.base.files import printable, write_atomically
 from tuchanka.cluster.deployment.folder import StateFolder
+from tuchanka.cluster.deployment.inherited import RECORD as INHERITED
+from tuchanka.cluster.deployment.inherited import redact_inheritance
 from tuchanka.cluster.deployment.majority import Version, version_in
 from tuchanka.cluster.state_store.record import TextRecord, make_damage_error
 
@@ -24,6 +28,10 @@ VERSION, ROUTES = TextRecord("version", is_raw=True), TextRecord("routes", is_ra
 LOCAL = frozenset({VERSION.name, ROUTES.name, "cibs", "logs"})
 """The entries of a copy that are no part of the shared state."""
 IN_USE = "command.lock"
+SECRET_FILES = re.compile(r"secrets/(secrets\.json|.*\.key)")
+AUTHORITY_KEYS = re.compile(r"secrets/(ca|next_.*|patroni_[^_]*)\.key")
+LISTED_FILE = re.compile(r"-.{6}(.).. \S+ +(\d+) \S+ \S+ (.+)")
+"""A regular file in tar's verbose list: whether others may read it, its size, and its name."""
 
 
 def read_version(folder: StateFolder) -> Version:
@@ -100,21 +108,43 @@ def unpack(packed: bytes, node: str) -> dict[str, tuple[bytes, int]]:
 
     Raise ``DeploymentError`` if the archive is damaged, or has anything but regular files below its top.
     """
-    files, hint = {}, "remove /var/lib/tuchanka/state.tar on that node; the other nodes have a copy"
+    files = {}
     try:
         with tarfile.open(fileobj=io.BytesIO(packed), mode="r:") as archive:
             for member in archive:
-                path, content = PurePosixPath(member.name), archive.extractfile(member) if member.isreg() else None
-                if content is None or not path.parts or path.is_absolute() or ".." in path.parts:
-                    what = f"the deployment's state contains the unexpected entry {printable(member.name)}"
-                    raise DeploymentError(what, where=node, hint=hint, code="state-damaged")
-                files[str(path)] = content.read(), member.mode & 0o755 | 0o600
+                if (content := archive.extractfile(member) if member.isreg() else None) is None:
+                    raise make_state_error(node, f"contains the unexpected entry {printable(member.name)}")
+                files[member.name] = content.read(), member.mode & 0o755 | 0o600
     except tarfile.TarError as error:
-        what = f"the deployment's state is damaged ({error})"
-        raise DeploymentError(what, where=node, hint=hint, code="state-damaged") from error
+        raise make_state_error(node, f"is damaged ({error})") from error
+    return _check_names(files, node)
+
+
+def unpack_listed(output: bytes, node: str) -> dict[str, tuple[bytes, int]]:
+    """Like ``unpack``, for the output of the action ``read-state`` in shared_state.sh. Pure."""
+    listing, _, contents = output.partition(b"\n\n")
+    files, stream = {}, io.BytesIO(contents)
+    for line in listing.decode(errors="replace").splitlines():
+        if (entry := LISTED_FILE.fullmatch(line)) is None:
+            raise make_state_error(node, f"contains the unexpected entry {printable(line)}")
+        files[entry[3]] = stream.read(int(entry[2])), 0o644 if entry[1] == "r" else 0o600
+    return _check_names(files, node)
+
+
+def _check_names(files: dict[str, tuple[bytes, int]], node: str) -> dict[str, tuple[bytes, int]]:
+    """Return a state's files by their normalized names; raise if one is outside the copy, or there is no version."""
+    for path in map(PurePosixPath, files):
+        if not path.parts or path.is_absolute() or ".." in path.parts:
+            raise make_state_error(node, f"contains the unexpected entry {printable(str(path))}")
     if VERSION.name not in files:
-        raise DeploymentError("the deployment's state is incomplete", where=node, hint=hint, code="state-damaged")
-    return files
+        raise make_state_error(node, "is incomplete")
+    return {str(PurePosixPath(name)): file for name, file in files.items()}
+
+
+def make_state_error(node: str, what: str) -> DeploymentError:
+    """Return the error for a damaged state on a node; ``what`` follows the words "the deployment's state"."""
+    hint = "remove /var/lib/tuchanka/state.tar on that node; the other nodes have a copy"
+    return DeploymentError(f"the deployment's state {what}", where=node, hint=hint, code="state-damaged")
 
 
 @contextmanager
@@ -154,25 +184,42 @@ def reserve(folder: StateFolder, who: str) -> IO[str]:
         return file
 
 
-def replace_copy(folder: StateFolder, files: dict[str, tuple[bytes, int]], *, reserved: bool) -> None:
-    """Replace the local state by ``files``; unless ``reserved`` by the caller, keep a newer or busy copy.
+def replace_copy(folder: StateFolder, files: dict[str, tuple[bytes, int]]) -> None:
+    """Replace a copy that the caller has reserved by a node's whole state.
 
     A killed call leaves a copy without a version, which the next command replaces.
     """
+    with lock_copy(folder):
+        _write_files(folder, files, _list_files(folder))
+        write_version(folder, version_in(files[VERSION.name][0].decode(errors="replace")))
+
+
+def replace_public_files(folder: StateFolder, files: dict[str, tuple[bytes, int]]) -> dict[str, str]:
+    """Replace a copy by the ``files`` that have no secrets, unless it is newer or busy.
+
+    Return name → text of the other files. Secrets that a locking command has stored in the copy stay there.
+    """
+    secrets = {name: data.decode() for name, (data, _) in files.items() if SECRET_FILES.fullmatch(name)}
+    public = {name: file for name, file in files.items() if name not in secrets}
+    if INHERITED.name in files:
+        secrets[INHERITED.name] = text = files[INHERITED.name][0].decode()
+        public[INHERITED.name] = redact_inheritance(folder.path, text).encode(), INHERITED.mode
     version = version_in(files[VERSION.name][0].decode(errors="replace"))
     with lock_copy(folder):
-        if not reserved and read_version(folder).serial:
-            if read_version(folder).serial > version.serial or (probe := _try_reserving(folder)) is None:
-                return
+        if probe := _try_reserving(folder):
             probe.close()
-        VERSION.delete(folder.path)
-        present = _list_files(folder)
-        for name in present.keys() - files.keys():
-            present[name].unlink()
-        for name, (data, mode) in files.items():
-            if PurePosixPath(name).parts[0] not in LOCAL and (
-                name not in present or present[name].read_bytes() != data
-            ):
-                (folder.path / name).parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-                write_atomically(folder.path / name, data, mode=mode)
-        write_version(folder, version)
+        if (probe or not folder.exists) and read_version(folder).serial <= version.serial:
+            present = {name: path for name, path in _list_files(folder).items() if not SECRET_FILES.fullmatch(name)}
+            _write_files(folder, public, present)
+    return secrets
+
+
+def _write_files(folder: StateFolder, files: dict[str, tuple[bytes, int]], present: dict[str, Path]) -> None:
+    """Delete the copy's version, and replace its ``present`` files (name → path) by ``files``."""
+    VERSION.delete(folder.path)
+    for name in present.keys() - files.keys():
+        present[name].unlink()
+    for name, (data, mode) in files.items():
+        if PurePosixPath(name).parts[0] not in LOCAL and (name not in present or present[name].read_bytes() != data):
+            (folder.path / name).parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+            write_atomically(folder.path / name, data, mode=mode)

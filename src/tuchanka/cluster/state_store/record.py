@@ -124,16 +124,22 @@ class Record(Generic[T]):
     def read(self, folder: Path) -> T | None:
         """Return the value, or ``None`` without a file; raise ``DeploymentError`` if it is damaged or unreadable."""
         text = self._file.read(folder)
-        if text is None:
-            return None
+        return None if text is None else self.parse(folder, text)
+
+    def parse(self, folder: Path, text: str) -> T:
+        """Return the value in a text of this record; raise ``DeploymentError`` if it is damaged."""
         try:
             return self._adapter.validate_json(text)
         except ValidationError:
             raise make_damage_error(folder, self.name) from None  # the cause's text may quote a secret
 
+    def format(self, value: T) -> str:
+        """Return the text of a value."""
+        return self._adapter.dump_json(value).decode()
+
     def write(self, folder: Path, value: T) -> None:
         """Replace the file in one step."""
-        self._file.write(folder, self._adapter.dump_json(value).decode())
+        self._file.write(folder, self.format(value))
 
     def delete(self, folder: Path) -> None:
         """Remove the file, if it exists."""

@@ -97,7 +97,7 @@ def inherit_timing(deployment: Deployment, topology: Topology) -> Topology:
     On servers it also keeps the deployment's SSH settings: they are each administrator's own, and no change.
     """
     timeouts = deployment.folder.read_profiles().get(topology.profile, {})
-    topology = with_recorded_inheritance(deployment.path, with_recorded_sizes(deployment.path, topology))
+    topology = with_recorded_inheritance(deployment.folder, with_recorded_sizes(deployment.path, topology))
     topology = with_recorded_family(deployment.path, topology)
     topology = with_recorded_ids(deployment.path, topology, deployment.topology)
     ssh = deployment.topology.ssh

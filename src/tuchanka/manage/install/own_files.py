@@ -179,12 +179,19 @@ def read_private_key(file: Path) -> str:
 
 def check_key_pair(certificate: Path, key: Path) -> None:
     """Raise ``InputError`` unless the key belongs to the certificate; PgBouncer would not start otherwise."""
-    with tempfile.NamedTemporaryFile(buffering=0) as both:
-        both.write(f"{certificates_in(certificate)}\n{read_private_key(key)}".encode())
+    reading, writing = os.pipe()  # OpenSSL reads only paths, and a borrowed key must not reach the disk
+    with tempfile.NamedTemporaryFile(buffering=0) as chain, os.fdopen(reading, "rb"):
+        with os.fdopen(writing, "wb", buffering=0) as pipe:
+            chain.write(certificates_in(certificate).encode())
+            os.set_blocking(writing, False)  # any real key fits into the pipe
+            pipe.write(read_private_key(key).encode())
         try:
-            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(both.name)
-        except ssl.SSLError as error:
-            what, hint = f"cannot be used with {certificate} ({error.reason})", "specify the first certificate's key"
+            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(chain.name, f"/dev/fd/{reading}")
+        except OSError as error:  # with a pipe, OpenSSL's reason is lost
+            what, hint = (
+                f"does not fit {certificate}, or one of them is too weak",
+                "specify the first certificate's key",
+            )
             raise InputError(what, where=str(key), hint=hint, code="invalid-certificate") from error
 
 

@@ -89,7 +89,7 @@ def heartbeat(
 ) -> None:
     """Write and read through the VIPs continuously, and show the results; --json prints every event."""
     duration_s = None if duration is None else seconds_of(duration)
-    deployment = open_as_deployed(call_of(context))
+    deployment = open_as_deployed(call_of(context), with_secrets=True)
     every = [instance.name for cluster in deployment.topology.clusters for instance in cluster.instances]
     names = list(dict.fromkeys(instances or every))
     pairs = [(deployment.topology.cluster_with_instance(name), name) for name in names]

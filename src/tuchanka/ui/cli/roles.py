@@ -1,11 +1,12 @@
 """``tuchanka roles``: who may log in to PostgreSQL, and with what."""
 
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
-from tuchanka.api.opening import open_as_deployed
+from tuchanka.api.opening import load_topology, lock_deployment, open_as_deployed, open_lab
 from tuchanka.api.running import run
 from tuchanka.base.errors import DeploymentError, InputError
 from tuchanka.base.files import write_atomically
@@ -74,8 +75,10 @@ def certificate(
         raise InputError(
             "isn't a valid role name", where=repr(role), hint="use lower-case letters, digits and underscores"
         )
-    deployment = open_as_deployed(call_of(context))
-    made, key = secrets.role_certificate(deployment.folder, deployment.topology, role)
+    call = call_of(context)
+    # Of servers, only the lock's holder gets the CA's key, and can add the certificate to their state.
+    with lock_deployment(call) if load_topology(call)[0].on_servers else nullcontext(open_lab(call)) as deployment:
+        made, key = secrets.role_certificate(deployment.folder, deployment.topology, role)
     write_atomically(into / f"{role}.key", key, mode=0o600)
     write_atomically(into / f"{role}.pem", made)
     show(f"{into / role}.pem, {into / role}.key")

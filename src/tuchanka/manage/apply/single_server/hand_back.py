@@ -83,7 +83,7 @@ async def plan_hand_back(servers: Servers) -> HandBack:
         DeploymentError: it can't.
         MachineError, DeadlineExceeded: a machine doesn't answer, and could start the cluster again later.
     """
-    topology, records = servers.topology, read_inheritance(servers.path)
+    topology, records = servers.topology, read_inheritance(servers.folder)
     instances = [instance for cluster in topology.clusters for instance in cluster.instances]
     taken_over = (instance for instance in instances if instance.data_from in instance.nodes)
     instance = next((instance for instance in taken_over if instance.name in records), None)

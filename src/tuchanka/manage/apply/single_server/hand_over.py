@@ -36,7 +36,7 @@ async def hand_over(deployment: Deployment, instance: Instance, progress: Progre
     Raises:
         TuchankaError: a step has failed; the server serves, with its own configuration or with the cluster's.
     """
-    machine, record = deployment.machine(str(instance.data_from)), read_inheritance(deployment.path)[instance.name]
+    machine, record = deployment.machine(str(instance.data_from)), read_inheritance(deployment.folder)[instance.name]
     others = access.list_standbys(instance)
     handover = handover_of(deployment.topology.cluster_with_instance(instance.name))
     await handover.prepare_restart(deployment, instance)

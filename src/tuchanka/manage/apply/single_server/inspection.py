@@ -79,7 +79,7 @@ async def _read_replicas(
 async def read_sources(deployment: Deployment, existing: Collection[str]) -> Sources:
     """Read the single servers of the instances that are not ``existing``, unless they are handed over already."""
     topology = deployment.topology
-    servers, records, obstacles = {}, read_inheritance(deployment.path), []
+    servers, records, obstacles = {}, read_inheritance(deployment.folder), []
     replicas = {}
     for cluster in topology.clusters:
         is_running = any(instance.name in existing for instance in cluster.instances)
