@@ -36,6 +36,15 @@ def wait_for_whole(lab: RealLab) -> list[list[str]]:
     return [[backup["label"] for backup in status["backups"]] for status in statuses]
 
 
+def test_the_repository_server_sees_no_other_file_of_its_user(pair: RealLab) -> None:
+    others = ("/var/lib/postgresql/private", "/usr/local/private", "/run/private", "/tmp/private")  # noqa: S108
+    for path in others:
+        pair.execute("witness", "install", "--owner=postgres", "/etc/hostname", path)
+    pid = pair.execute("witness", "systemctl", "show", "--value", "--property=MainPID", "archive-repository")
+    paths = [f"/proc/{pid}/root{path}" for path in (REPOSITORY, *others, "/proc/self")]
+    assert pair.execute("witness", "sh", "-c", 'ls -d "$@" 2>&-; true', "ls", *paths).split() == paths[:1]
+
+
 def test_a_repository_that_hangs_holds_nothing_up_and_catches_up_from_the_other(pair: RealLab) -> None:
     before, primary = wait_for_whole(pair), pair.primary
     pair.execute("witness", "systemctl", "kill", "--signal=STOP", "archive-repository")

@@ -20,7 +20,7 @@ from tuchanka.services.archive.service import (
     read_resource,
     server_options,
 )
-from tuchanka.services.base import Service
+from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, Service
 from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.services.templating import fill
 from tuchanka.topology.services import Archive
@@ -135,4 +135,5 @@ class RepositoryService(Service):
 def _fill(topology: Topology, template: str) -> str:
     path = archive_of(topology).path
     values = {"path": path, "marker": f"{path}/{MARKER}", "config": REPOSITORY_CONF, "full_percent": FULL_PERCENT}
-    return fill(PACKAGE, template, name=topology.name, unit=UNIT, **values)
+    files = (*repository_confs(topology), TLS_CERTIFICATE, TLS_KEY, LAB_CA)
+    return fill(PACKAGE, template, name=topology.name, unit=UNIT, files=files, **values)
