@@ -105,21 +105,20 @@ def fail_over_while_rows_arrive(lab: RealLab, table: str) -> str:
     return primary
 
 
-def subscribe(lab: RealLab, table: str) -> str:
-    """Subscribe with PostgreSQL's defaults, and return the statement that the alarm advises."""
+def subscribe(lab: RealLab, table: str) -> None:
+    """Subscribe with PostgreSQL's defaults."""
     wait_until_paired(lab)
     primary, create = lab.primary, f"create table {table} (id serial primary key)"
     lab.sql("witness", f"{create}; create publication {table} for table {table}")
     lab.sql(primary, create)
     lab.sql(primary, f"create subscription {table} connection '{OUTSIDE}' publication {table} with (copy_data = off)")
-    (alarm,) = json.loads(lab.run("--json", "alarms", status=1).stdout)
-    assert alarm["name"] == "CommitsAtRisk"
-    return str(alarm["why"][0].rpartition("run '")[2].partition("'")[0])
 
 
-def test_a_corrected_subscription_loses_no_row_and_the_node_rejoins(pair: RealLab) -> None:
-    advice = subscribe(pair, "safe")
-    pair.sql(pair.primary, advice)
+def test_a_subscription_loses_no_row_and_the_node_rejoins(pair: RealLab) -> None:
+    subscribe(pair, "safe")
+    wait_for(
+        lambda: pair.sql(pair.primary, "select subsynccommit from pg_subscription") == "on", "the level", every=0.5
+    )
     fail_over_while_rows_arrive(pair, "safe")
     wait_until_paired(pair)
     count, primary = "select count(*) from safe", pair.primary
@@ -127,15 +126,18 @@ def test_a_corrected_subscription_loses_no_row_and_the_node_rejoins(pair: RealLa
 
 
 def test_confirmed_rows_wait_for_an_administrator(pair: RealLab) -> None:
-    advice = subscribe(pair, "risky")
+    wait_until_paired(pair)
+    pair.execute(pair.primary, "systemctl", "kill", "--signal=STOP", "slot-guard")
+    subscribe(pair, "risky")
+    (alarm,) = json.loads(pair.run("--json", "alarms", status=1).stdout)
+    assert alarm["name"] == "CommitsAtRisk"
     former = fail_over_while_rows_arrive(pair, "risky")
-    (successor,) = {*NODES} - {former}
+    pair.execute(former, "systemctl", "kill", "--signal=CONT", "slot-guard", status=None)
     words = "commits of the subscription risky that the primary lacks"
     wait_for(lambda: words in pair.execute(former, "journalctl", status=None), "the refusal", every=3, seconds=UP_S)
     remedies = (f"restore {former}", "'restore --dry-run' on this node")
     shown = " ".join(pair.run("status", CLUSTER, status=1).stdout.split())
     assert any(remedy in shown for remedy in remedies), shown
-    pair.sql(successor, advice)
     assert "of the subscription risky again" in pair.refuse("restore", former, code="not-confirmed", status=2)
     pair.run("restore", former, "--yes", seconds=UP_S)
     wait_until_paired(pair)

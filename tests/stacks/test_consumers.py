@@ -30,12 +30,14 @@ from tuchanka.manage.moves.statements import keep_from_now
 from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.node.postgres.written import ORIGINS, Tail, written_after
 from tuchanka.node.slots import timeouts
+from tuchanka.node.slots.subscriptions import SubscriptionGuard
 from tuchanka.node.slots.timeouts import is_logical_consumer
 from tuchanka.postgres.durability import find_unsafe_settings
 from tuchanka.postgres.logical_slots import SlotState
 from tuchanka.postgres.lost_commits import count_loss
 from tuchanka.postgres.readiness import FACTS, read_facts
 from tuchanka.services.templating import fill
+from tuchanka.stacks.common.slot_guard import NAME, UNITS, guard_files
 from tuchanka.stacks.patroni.render import PACKAGE
 from tuchanka.topology.load import parse
 
@@ -83,6 +85,32 @@ def test_a_subscription_is_named_and_the_advice_corrects_it(server: Server) -> N
     assert not find_unsafe("synchronous_commit")
     server.sql(*re.findall(r"'(.+?)'", reason.hint))
     assert not find_unsafe()
+
+
+@pytest.mark.slow
+def test_the_primary_makes_its_subscriptions_wait_for_the_standby(server: Server, capsys: pytest.CaptureFixture):
+    database, names = "it's \\ a=b", ['"it\'s {odd}"', "stronger", "tuchanka_move_2"]
+    server.sql(f'create database "{database}"')
+    for name, level in zip(names, ("off", "remote_apply", "off"), strict=True):
+        options = f"connect = false, slot_name = none, synchronous_commit = {level}"
+        server.sql(f"create subscription {name} connection '' publication none with ({options})", database=database)
+    server.sql(f'alter database "{database}" set default_transaction_read_only = on')
+    levels = "select subsynccommit from pg_subscription s, pg_database d where d.oid = subdbid and datname ~ '^it'"
+    guard = SubscriptionGuard(str(server.folder), server.port)
+    server.sql(f'alter database "{database}" allow_connections false')
+    guard.correct_subscriptions()
+    guard.correct_subscriptions()
+    assert capsys.readouterr().err.count("cannot set") == 1
+    server.sql(f'alter database "{database}" allow_connections true')
+    guard.correct_subscriptions()
+    assert server.sql(f"{levels} order by s.oid") == [("on",), ("remote_apply",), ("off",)]
+
+
+@pytest.mark.parametrize("accept", [(), ("synchronous_commit",)])
+def test_subscriptions_are_guarded_unless_the_topology_accepts_their_loss(accept: tuple[str, ...]):
+    cluster = replace(CLUSTER, instances=(replace(INSTANCE, accept=accept),))
+    unit = guard_files(cluster, INSTANCE.home, "pacemaker.service", str, None)[f"{UNITS}/{NAME}"].content
+    assert (str(INSTANCE.port) in unit.split()) == (not accept)
 
 
 @pytest.mark.slow

@@ -15,6 +15,7 @@ from threading import Thread
 from tuchanka.node.session import Session
 from tuchanka.node.slots.leftovers import drop_former_slots, drop_unwanted_slots, find_data
 from tuchanka.node.slots.rules import REPLICA_PREFIX, STREAM_SLOT, SyncSettings
+from tuchanka.node.slots.subscriptions import SubscriptionGuard
 from tuchanka.node.slots.sync import SlotSync
 from tuchanka.node.slots.timeouts import TimeoutKeeper, read_timeout_settings
 
@@ -74,14 +75,16 @@ def main() -> int:
 
     Arguments: the reserve in percent, the socket directory, and PORT:SLOT,SLOT of each instance. An instance with
     failover slots has the file of its ``SyncSettings`` as a third field. An argument that is a path is the file
-    of an instance's ``TimeoutSettings``.
+    of an instance's ``TimeoutSettings``, and a bare PORT is an instance whose subscriptions must wait for a standby.
     """
     reserve_percent, sockets, *arguments = sys.argv[1:]
-    instances = [argument.split(":") for argument in arguments if not argument.startswith("/")]
+    instances = [argument.split(":") for argument in arguments if ":" in argument]
     timeouts = [read_timeout_settings(Path(file).read_text("utf-8")) for file in arguments if file.startswith("/")]
     settings = [SyncSettings(**json.loads(Path(file).read_bytes())) for fields in instances for file in fields[2:]]
     threads = [Thread(target=SlotSync(sockets, copy).watch, daemon=True) for copy in settings]
     threads += [Thread(target=TimeoutKeeper(sockets, copy).watch, daemon=True) for copy in timeouts]
+    guards = [SubscriptionGuard(sockets, int(port)) for port in arguments if port.isdigit()]
+    threads += [Thread(target=guard.watch, daemon=True) for guard in guards]
     for thread in threads:
         thread.start()
     while all(thread.is_alive() for thread in threads):

@@ -22,9 +22,11 @@ COUNT = Path(__file__).with_name("written.awk").read_text(encoding="utf-8")
 CANCELLED = "WARNING:  canceling wait for synchronous replication due to user request"
 OWN_SUBSCRIPTION = "^tuchanka_move(_[0-9]+)?$"
 """A move's subscriptions. A move copies again after a failover, and its cutover waits for the standby."""
+IS_ASYNCHRONOUS = "lower(subsynccommit) in ('off', 'false', 'no', '0', 'local')"
+"""SQL for whether a subscription confirms rows to its publisher before a standby has them."""
 ORIGINS = f"""(select coalesce(json_agg(json_build_object('id', roident::bigint,
     'name', coalesce('the subscription ' || quote_ident(subname), 'the replication origin ' || roname),
-    'is_asynchronous', lower(subsynccommit) in ('off', 'false', 'no', '0', 'local'))), '[]')
+    'is_asynchronous', {IS_ASYNCHRONOUS})), '[]')
   from pg_replication_origin left join pg_subscription on roname ~ ('^pg_' || pg_subscription.oid || '(_|$)')
   where subname is null or subname !~ '{OWN_SUBSCRIPTION}')"""  # noqa: S608 - constants
 """SQL for the replication origins of users, which any role may run."""

@@ -58,6 +58,8 @@ def guard_files(
             files[path], suffix = File(json.dumps(asdict(sync), indent=2) + "\n"), f":{path}"
             slots += sync.standbys.values()
         instances.append(f"{instance.port}:{','.join(dict.fromkeys(slots))}{suffix}")
+        if instance.synchronous and "synchronous_commit" not in instance.accept:
+            instances.append(str(instance.port))
         if sender_timeout_ms is None:
             continue
         if timeouts := derive_timeout_settings(
