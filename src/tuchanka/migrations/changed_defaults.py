@@ -93,6 +93,7 @@ CHANGED_DEFAULTS = (
     ChangedDefault("archive", "full", "1d", "full backups are weekly, so the archive needs less space"),
     ChangedDefault("archive", "differential", "6h", "differential backups are daily, so a recovery replays more WAL"),
     ChangedDefault("archive", "block_incremental", False, "a differential backup stores only the changed blocks"),
+    ChangedDefault("archive", "limit", "25%", "unarchived WAL is dropped only when the disk would otherwise fill"),
 )
 """A row comes after the rows of all keys on which its new default depends."""
 

@@ -136,20 +136,11 @@ class Archive:
             change="services",
         ),
     ]
-    limit: Annotated[
-        str,
-        Key(
-            "how much WAL may wait for archiving, as a percentage of the data disk or a size such as `1GiB`",
-            "Limit",
-            default="25%",
-            change="services",
-        ),
-    ]
     when_stuck: Annotated[
         Literal["drop", "wait"],
         Key(
-            "what happens to unarchived WAL beyond `limit`: `drop` leaves a gap in the archive until the next "
-            "backup; `wait` keeps the WAL, which may fill the disk",
+            "what happens to unarchived WAL that would fill the disk or exceed `limit`: `drop` leaves a gap in the "
+            "archive until the next backup; `wait` keeps the WAL",
             default="drop",
             change="services",
         ),
@@ -162,6 +153,15 @@ class Archive:
             default="standby",
         ),
     ]
+    limit: Annotated[
+        str | None,
+        Key(
+            "how much WAL may wait for archiving, as a percentage of the data disk or a size such as `1GiB`; by "
+            "default, as much as the disk can hold",
+            "Limit",
+            change="services",
+        ),
+    ] = None
     passphrase_file: Annotated[
         str | None,
         Key(

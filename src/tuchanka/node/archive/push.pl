@@ -12,8 +12,9 @@
 # primary, which has received it, or by this node when it is primary again. pgBackRest itself gives up a store that says
 # nothing.
 #
-# More than LIMIT may wait as long as the store takes files, and as much is free on the disk. Otherwise the oldest is
-# dropped: it counts as archived, and is in no archive.
+# The oldest file is dropped if the disk would otherwise fill: it counts as archived, and is in no archive. That is when
+# less than a tenth of the disk is free, and more than that rest waits. The tenth lasts until a checkpoint frees the space.
+# With LIMIT, more than that amount may wait only as long as the store takes files, and as much is free on the disk.
 #
 # With ASYNC, pgBackRest pushes all waiting files in parallel (see pgbackrest-spool.pl). A file is still acknowledged
 # only when it is in the archive. After a failure the pushes are synchronous for a while: pgBackRest gives up an
@@ -32,7 +33,7 @@
 # Exit status: 0 archived (or dropped), 1 to be tried again, 200 the server is stopping. PostgreSQL ends its archiver at
 # once for a status above 125 ("archive_command").
 #
-# Settings, NAME=value in /etc/tuchanka/archive.conf: PUSH_TIMEOUT_S (for a push while more than LIMIT waits), BREAKER_S,
+# Settings, NAME=value in /etc/tuchanka/archive.conf: PUSH_TIMEOUT_S (for a push while too much waits), BREAKER_S,
 # LIMIT (bytes, or a share of the disk like 25%), WHEN_STUCK (drop or wait), ASYNC (the number of processes), CHOSEN_ONLY,
 # and MARKER and HOST as for pgbackrest-probe.
 use strict;
@@ -43,6 +44,7 @@ load('bounded');
 
 use constant { STOPPING => 200, SEGMENT_BYTES => 16 * 1024 * 1024, MOST_S => 3600, COUNT_S => 1, SYNC_BREAKERS => 3 };
 use constant { PERMIT_LOOKS => 60, PERMIT_LOOK_S => 0.05 };
+use constant { RESERVE_PERCENT => 10, LEAST_LIMIT_BYTES => 16 * SEGMENT_BYTES };    # a smaller backlog fills no disk
 use constant DUPLICATE_ERROR => 45;    # pgBackRest's status if the archive has that name with other contents
 
 # Arguments: the marker, its complaint, and the push. The file system may also be unmounted during the push.
@@ -59,7 +61,7 @@ if ( @ARGV != ( ( $path // '' ) eq '--permit' ? 3 : 2 ) ) {
     exit 1;
 }
 my ($file)   = $path =~ m{([^/]+)$};
-my %settings = ( PUSH_TIMEOUT_S => 60, BREAKER_S => 10, LAG_S => 20, LIMIT => '25%', WHEN_STUCK => 'drop', Bounded::settings() );
+my %settings = ( PUSH_TIMEOUT_S => 60, BREAKER_S => 10, LAG_S => 20, WHEN_STUCK => 'drop', Bounded::settings() );
 my ( $breaker, $spool, $async_failed, $is_overtaken );
 locate_marks();
 
@@ -214,9 +216,15 @@ sub waiting_bytes {
     return $count * ( $file =~ /^[0-9A-F]{24}$/ && -s $path || SEGMENT_BYTES );
 }
 
+# Returns how much WAL may wait, or 0 if the size of the disk is unknown.
 sub limit_bytes {
-    my ($share) = $settings{LIMIT} =~ /^(\d+)%$/ or return $settings{LIMIT};
-    return int( disk_bytes('%b') * $share / 100 );
+    my $limit = $settings{LIMIT};
+    return $limit if $limit && $limit !~ s/%$//;
+    my $size = disk_bytes('%b') or return 0;
+    return int( $size * $limit / 100 ) if $limit;
+    my ( $room, $reserve ) = ( waiting_bytes() + free_bytes(), $size * RESERVE_PERCENT / 100 );
+    my $most = $room > 2 * $reserve ? $room - $reserve : $room / 2;
+    return $most > LEAST_LIMIT_BYTES ? int $most : LEAST_LIMIT_BYTES;
 }
 
 sub free_bytes { return disk_bytes('%a') }
@@ -246,7 +254,7 @@ sub push_file {
         return 'was much slower than the push to the other repository' if $is_overtaken;
         return '' if !$limit || Bounded::now() < $counts;
         $counts = Bounded::now() + COUNT_S;
-        return waiting_bytes() > $limit && "had not ended after $settings{PUSH_TIMEOUT_S} s, and too much waits";
+        return waiting_bytes() > ( limit_bytes() || $limit ) && "had not ended after $settings{PUSH_TIMEOUT_S} s, and too much waits";
     };
     my $obstacle = compare_histories($ends);
     my ( $status, $why ) = $obstacle ? ( undef, $obstacle ) : Bounded::run( MOST_S, "$breaker.said", $ends, @command );

@@ -206,6 +206,7 @@ def programs_conf(
     Every stack but stock PAF ``gives_permits``: only a primary that it has promoted may then archive.
     """
     optional = {
+        "LIMIT": archive.limit,
         "CHOSEN_ONLY": gives_permits and "yes",
         "DELAYED": is_delayed and "yes",
         "ASYNC": archive.asynchronous and archive.processes,
@@ -216,7 +217,7 @@ def programs_conf(
     return (
         "# Settings of pgbackrest-push and pgbackrest-fetch, NAME=value: see docs/how-to/archive.md.\n"
         f"PUSH_TIMEOUT_S={push_s}\nFETCH_TIMEOUT_S={fetch_s}\nBREAKER_S={BREAKER_S}\n"
-        f"LIMIT={archive.limit}\nWHEN_STUCK={archive.when_stuck}\n"
+        f"WHEN_STUCK={archive.when_stuck}\n"
     ) + "".join(f"{name}={value}\n" for name, value in optional.items() if value)
 
 
@@ -412,9 +413,9 @@ class ArchiveService(Service):
         if topology.archive is None or not all(one.archive for one in cluster.instances):
             return {}
         whole = {"archive": f"the archive of {instance.name} is complete, or its gap is recorded"}
-        if topology.archive.when_stuck != "drop":
-            return whole
         limit = topology.archive.limit
+        if limit is None or topology.archive.when_stuck != "drop":
+            return whole
         words = f"{limit} of the data disk" if limit.endswith("%") else f"{int(limit) >> 20} MiB"
         return {"waiting log": f"the unarchived WAL stays below {words}", **whole}
 

@@ -152,9 +152,11 @@ def _copy(sections: Mapping[str, str], instance: str) -> CopyFacts | None:
 def _archive(text: str) -> ArchiveFacts | None:
     """Parse the audit's section on the archiving backlog and its limit; ``None`` if it is incomplete."""
     waiting, disk, limit = read_count(text), DISK.search(text), LIMIT.search(text)
-    if not (waiting and disk and limit):
+    if not (waiting and disk and "WHEN_STUCK=" in text):
         return None
-    amount = int(limit[1]) * int(disk[1]) * int(disk[2]) // 100 if limit[2] else int(limit[1])
+    amount = int(limit[1]) if limit else 0
+    if limit and limit[2]:
+        amount = amount * int(disk[1]) * int(disk[2]) // 100
     return ArchiveFacts(
         waiting=waiting[0],
         waiting_bytes=waiting[1],
