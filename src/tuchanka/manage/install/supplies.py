@@ -19,6 +19,7 @@ from tuchanka.manage.install.inventory import list_required_files
 from tuchanka.manage.install.needs import find_hosting_needs, find_observer_needs, instances_on, needs_of
 from tuchanka.manage.install.own_files import read_required_file
 from tuchanka.manage.install.ownership import refuse_path_conflicts
+from tuchanka.manage.install.snakeoil import share_snakeoil
 from tuchanka.node.postgres import storage
 from tuchanka.postgres.dependencies import Dependency, Inventory, find_lacking, read_inventory, refuse_lacking
 from tuchanka.postgres.single_server import CERTIFICATE_FILES, find_packages
@@ -230,6 +231,8 @@ async def supply_joining_node(deployment: Deployment, instance: Instance, node: 
     name, inventory = await _find_source(deployment, instance, others)
     wanted = [*dict.fromkeys((*certificates, *_list_wanted(instance, inventory)))]
     await _supply_from(deployment, instance, name, machine, wanted)
+    if name:
+        await share_snakeoil(instance, deployment.machine(name), machine)
     return inventory.unknown
 
 

@@ -188,10 +188,19 @@ async def edit_settings(node: Node, instance: Instance, *command: str) -> None:
     await filter_file(node, base if is_renamed else rendered, command, user="postgres", recorded_as=rendered)
 
 
+def _format_pg_ctl(instance: Instance) -> str:
+    return f"{AS_POSTGRES} {instance.paths.programs}/pg_ctl -s -D {shlex.quote(instance.paths.data)}"
+
+
+async def reload_server(node: Node, instance: Instance) -> None:
+    """Have the instance's server on a node read its settings and certificates again, if it runs."""
+    pg_ctl = _format_pg_ctl(instance)
+    await node.run(["sh", "-c", f"! {pg_ctl} status || {pg_ctl} reload"])
+
+
 async def _offer_tls(node: Node, instance: Instance) -> None:
     """Turn on TLS in a server, and nothing else; on failure, undo the edit and raise ``DeploymentError``."""
-    pg_ctl = f"{AS_POSTGRES} {instance.paths.programs}/pg_ctl -s -D {shlex.quote(instance.paths.data)}"
-    offers = f"! {pg_ctl} status || {HANDSHAKE.format(instance.port)}"
+    offers = f"! {_format_pg_ctl(instance)} status || {HANDSHAKE.format(instance.port)}"
 
     async def is_offering() -> bool:
         return not (await node.run(["sh", "-c", offers], check=False)).status
@@ -203,7 +212,7 @@ async def _offer_tls(node: Node, instance: Instance) -> None:
     lines = [f"{name} = '{value}'" for name, value in quoted.items() if name in TO_OFFER]
     if is_off:
         await edit_settings(node, instance, "sh", "-c", 'cat; printf "%s\\n" "$@"', "append", *lines)
-    await node.run(["sh", "-c", f"! {pg_ctl} status || {pg_ctl} reload"])
+    await reload_server(node, instance)
     try:
         await wait_until(is_offering, deadline_s=OFFER_S, interval_s=0.2, what=f"TLS on {node.name}")
     except DeadlineExceeded as error:

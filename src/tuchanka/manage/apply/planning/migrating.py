@@ -7,14 +7,17 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.revision import REVISION
 from tuchanka.manage.apply.planning.model import Plan
+from tuchanka.manage.install.snakeoil import has_different_snakeoils, share_snakeoil
 from tuchanka.migrations.servers import order
 from tuchanka.migrations.servers.migration import Migration, WriteFiles
 from tuchanka.migrations.servers.older_nodes import list_older
-from tuchanka.stacks.common.replication_tls import find_untrusted, secure_replication
+from tuchanka.stacks.common.replication_tls import find_untrusted, reload_server, secure_replication
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster, Topology
 
 NEW_CERTIFICATES = "new certificates for replication"
 NEW_TRUST = "the nodes trust the CAs of the certificates that are now in ssl_cert_file"
+SHARED_SNAKEOIL = "the standbys get the primary's snakeoil certificate, so that its clients trust them too"
 
 
 def is_up_to_date(plan: Plan, cluster: Cluster) -> bool:
@@ -37,7 +40,22 @@ async def find_migrations(deployment: Deployment, cluster: Cluster, plan: Plan) 
 
     if untrusted:
         migrations.append(Migration(NEW_CERTIFICATES, NEW_TRUST, frozenset(), renew_trust))
+    for instance in cluster.instances:
+        if instance.name in plan.primaries and await has_different_snakeoils(deployment, instance):
+            migrations.append(_plan_shared_snakeoil(instance, plan.primaries[instance.name]))
     return migrations
+
+
+def _plan_shared_snakeoil(instance: Instance, primary: str) -> Migration:
+    """Return the migration after which all nodes present the snakeoil certificate of the node ``primary``."""
+
+    async def share(deployment: Deployment, _write: WriteFiles, progress: Progress) -> None:
+        with progress.step("TLS", instance.name):
+            for machine in map(deployment.machine, instance.nodes):
+                await share_snakeoil(instance, deployment.machine(primary), machine)
+                await reload_server(machine, instance)
+
+    return Migration(f"one certificate for {instance.name}", SHARED_SNAKEOIL, frozenset(), share)
 
 
 def warn_of_older_nodes(plan: Plan, topology: Topology) -> Iterator[Problem]:
