@@ -32,6 +32,11 @@ def wanted_settings(instance: Instance) -> dict[str, str]:
     return default_settings(instance) | own
 
 
+def has_deployment_certificate(instance: Instance) -> bool:
+    """Say whether the servers present certificates of the deployment's CA, and not the user's own."""
+    return offers_tls(instance) and wanted_settings(instance).get("ssl_cert_file") == TLS_CERTIFICATE
+
+
 def listens_everywhere(instance: Instance) -> bool:
     """Say whether the servers listen on all addresses."""
     return not EVERYWHERE.isdisjoint(instance.listen_addresses)

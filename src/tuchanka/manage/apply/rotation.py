@@ -28,8 +28,8 @@ from tuchanka.manage.install.renewal import Renewable
 from tuchanka.manage.procedure.owed import note_owed
 from tuchanka.manage.procedure.tasks import Task
 from tuchanka.node.postgres.psql import psql
-from tuchanka.postgres.tls import offers_tls, wanted_settings
-from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE
+from tuchanka.postgres.tls import has_deployment_certificate, offers_tls, wanted_settings
+from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY
 from tuchanka.stacks.common.own_objects import list_own_roles
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import list_addresses
@@ -94,6 +94,7 @@ def list_tasks(
         await distribute()
         for instance in (instance for cluster in clusters for instance in cluster.instances):
             await _wait_for_certificates(deployment, instance, progress)
+        note_unrenewed_certificates(clusters)
 
     async def distrust() -> None:
         renewal.mark_all(deployment, Renewable.AUTHORITY)
@@ -118,6 +119,23 @@ def note_clients(deployment: Deployment) -> None:
         )
 
 
+def note_unrenewed_certificates(clusters: Sequence[Cluster]) -> None:
+    """Have the command name each certificate for clients that is the user's own, which no renewal replaces."""
+    for instance in (instance for cluster in clusters for instance in cluster.instances):
+        if offers_tls(instance) and not has_deployment_certificate(instance):
+            file = wanted_settings(instance).get("ssl_cert_file", "server.crt")
+            note_owed(
+                f"not renewed: {instance.name} presents {file}; replace that file and its key on every node, "
+                "or use the deployment's certificate with "
+                f'settings.ssl_cert_file = "{TLS_CERTIFICATE}" and settings.ssl_key_file = "{TLS_KEY}"'
+            )
+        if instance.proxy and instance.proxy.certificate_file:
+            note_owed(
+                f"not renewed: the proxies of {instance.name} present {instance.proxy.certificate_file}; "
+                "replace that file and its key, and run 'tuchanka apply'"
+            )
+
+
 async def _wait_for_certificates(deployment: Deployment, instance: Instance, progress: Progress) -> None:
     """Wait until each running server shows a certificate of the new CA, unless it has the user's certificate."""
     signing = list_certificates(authority(deployment.folder, deployment.topology).read_text())[0]
@@ -126,7 +144,7 @@ async def _wait_for_certificates(deployment: Deployment, instance: Instance, pro
         argv = ["sh", "-ec", HANDSHAKE, "handshake", f"{deployment.topology.machine(node).address}:{instance.port}"]
         return not (await deployment.machine(node).run(argv, stdin=signing.encode(), check=False)).status
 
-    if offers_tls(instance) and wanted_settings(instance).get("ssl_cert_file") == TLS_CERTIFICATE:
+    if has_deployment_certificate(instance):
         with progress.step("handshake", instance.name):
             for node in instance.nodes:
                 what, hint = f"the new certificate on {node}", f"see 'tuchanka logs {node}'"

@@ -54,6 +54,7 @@ class RenewCertificates(Renewal):
     async def take(self, context: Context) -> None:
         renewal.renew(context.deployment, self.kind)
         await super().take(context)
+        rotation.note_unrenewed_certificates(context.list_serving_clusters())
 
 
 class Rotation(Renewal):
