@@ -68,6 +68,7 @@ def add_replicas(bed: Bed) -> None:
     assert [report["state"] for report in bed.json("replicas")] == ["following", "following"]
     write_note(bed, primary, "first")
     uri = bed.json("uri", "shop", "--replica", FAR, "--user", "app")["libpq"] + "&password=app"
+    uri += "&sslrootcert=/etc/tuchanka/ca.pem"  # the client runs on a node
     assert bed.on(standby, f"psql -XAtd '{uri}' -c 'show work_mem'") == "9MB\n"
     assert query(bed, primary, "select bool_and(ssl) from pg_stat_replication join pg_stat_ssl using (pid)") == "t"
     wait_for_answer(bed, standby, f"select count(*) = 1 {SLOT}")

@@ -79,10 +79,10 @@ def ask_all(sessions: list[psycopg.Connection]) -> set[str]:
     return {*map(ask, sessions)}
 
 
-def print_uri() -> dict[str, str]:
+def print_uri(bed: ProxyBed) -> dict[str, str]:
     topology = Path(__file__).parents[2] / "examples/routed.toml"
-    argv = [PROGRAM, "--json", "--topology", topology, "uri", "shop", "--user=app", "--database=app"]
-    return json.loads(subprocess.check_output(argv))
+    argv = [PROGRAM, "--json", "--lab", bed.state.path, "--topology", topology, "uri", "shop"]
+    return json.loads(subprocess.check_output([*argv, "--user=app", "--database=app"]))
 
 
 @pytest.mark.parametrize(
@@ -106,10 +106,10 @@ def test_every_driver_passes_a_proxy_that_is_cut_off_from_the_primary(bed: Proxy
             for argv in commands
         }
 
-    # After a timeout, a driver would also pass a proxy that is merely slow.
-    patient = {name: re.sub(r"([tT]imeout)=\d+", rf"\1={10**6}", str(text)) for name, text in print_uri().items()}
-    commands = list_commands(patient, WHERE).values()
     bed.start(silence_s=HANGS_S)
+    # After a timeout, a driver would also pass a proxy that is merely slow.
+    patient = {name: re.sub(r"([tT]imeout)=\d+", rf"\1={10**6}", str(text)) for name, text in print_uri(bed).items()}
+    commands = list_commands(patient, WHERE).values()
     assert run_drivers() == {NODES["pg1"]}
     with drop_packets(f"ip daddr {NODES['pg1']}"):
         until(lambda: not is_open(POOLED), "the refusal")
@@ -242,7 +242,7 @@ def test_all_pools_together_stay_within_the_budget(bed: ProxyBed, budget: int, c
 
 def test_dumps_session_state_and_migrations_work_on_the_unpooled_port(bed: ProxyBed):
     bed.start()
-    uri = print_uri()["unpooled"] + "&password=app"
+    uri = print_uri(bed)["unpooled"] + "&password=app"
     with connect(POOLED) as pooled:
         pooled.execute("create table migrated (a int)")
         assert b"migrated" in subprocess.check_output([bed.server.programs / "pg_dump", uri])

@@ -122,7 +122,7 @@ def open_lab_instance(
         opened = open_lab(call)
         found = cluster.instance(name)
         endpoint = find_own_endpoint(described, found)
-        url = application_url(opened, found, endpoint.addresses, endpoint.port, endpoint.attributes)
+        url = application_url(opened, found, endpoint.addresses, endpoint.port, endpoint.attributes, opened.path)
         result = LabInstance(deployment, cluster.name, name, url, outside)
         stack.callback(lambda: outside.submit(result._repair).result())  # noqa: SLF001 - this function is its constructor
         stack.enter_context(_enter_network(opened))

@@ -1,7 +1,6 @@
-"""The host names and the TLS options that ``uri`` gives to clients. Pure."""
+"""The host names, the TLS options and the advice on the role that ``uri`` gives to clients. Pure."""
 
-from tuchanka.postgres.tls import offers_tls, wanted_settings
-from tuchanka.services.base import TLS_CERTIFICATE
+from tuchanka.postgres.tls import has_deployment_certificate, offers_tls
 from tuchanka.topology.endpoint import Endpoint
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.top_keys import DOMAIN
@@ -20,16 +19,17 @@ def list_hosts(topology: Topology, endpoint: Endpoint) -> tuple[str, ...]:
     return endpoint.addresses
 
 
-def choose_tls(topology: Topology, instance: Instance, endpoint: Endpoint, own_ca: str) -> dict[str, str]:
-    """Return libpq's options for TLS; ``own_ca`` is the local file of the deployment's CA, if there is one."""
+def choose_tls(topology: Topology, instance: Instance, endpoint: Endpoint, ca_file: str) -> dict[str, str]:
+    """Return libpq's options for TLS; ``ca_file`` is where clients have the certificate of the deployment's CA."""
     if endpoint.is_pooled:
-        is_own = not (instance.proxy and instance.proxy.certificate_file)
+        is_of_deployment = not (instance.proxy and instance.proxy.certificate_file)
     else:
-        is_own = wanted_settings(instance).get("ssl_cert_file") == TLS_CERTIFICATE
+        is_of_deployment = has_deployment_certificate(instance)
     if topology.adopted or not offers_tls(instance):
         return {}
-    if is_own and instance.ssl != "required" and not has_dns_names(topology):
+    if is_of_deployment and instance.ssl != "required" and not has_dns_names(topology):
         return {}
-    if is_own and own_ca and not instance.data_from:  # a single server may have brought its certificate
-        return {"sslmode": "verify-full", "sslrootcert": own_ca}
+    is_named = "ssl_cert_file" in instance.settings or endpoint.is_pooled
+    if is_of_deployment and (is_named or not instance.data_from):  # a single server may have brought its certificate
+        return {"sslmode": "verify-full", "sslrootcert": ca_file}
     return {"sslmode": "require"}

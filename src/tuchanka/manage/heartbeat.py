@@ -132,7 +132,6 @@ def configure(
                 readers=tuple(Reader(vip.name, str(vip.address)) for vip in instance.standby_vips),
                 probes=tuple(Probe(name, str(find_client_address(cluster.node(name)))) for name in instance.nodes),
                 vip=instance.primary_vip.name if endpoint.kind == "vip" else "",
-                sslmode="prefer" if instance.ssl == "required" else "allow",
             )
             for cluster, instance in instances
             for endpoint in [find_own_endpoint(deployment.topology, instance)]

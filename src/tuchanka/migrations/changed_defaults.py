@@ -90,6 +90,7 @@ CHANGED_DEFAULTS = (
         False,
         "logical slots with the option failover survive a failover, and their consumers wait for the standbys",
     ),
+    ChangedDefault(INSTANCE, "ssl", "on", "clients that connect without TLS are refused"),
     ChangedDefault("archive", "full", "1d", "full backups are weekly, so the archive needs less space"),
     ChangedDefault("archive", "differential", "6h", "differential backups are daily, so a recovery replays more WAL"),
     ChangedDefault("archive", "block_incremental", False, "a differential backup stores only the changed blocks"),

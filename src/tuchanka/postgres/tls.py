@@ -1,7 +1,7 @@
 """What a topology says about TLS and the addresses of an instance's servers. Pure."""
 
 from tuchanka.postgres.effective import boolean
-from tuchanka.services.base import TLS_CERTIFICATE, TLS_KEY
+from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import list_addresses
 from tuchanka.topology.types import Node
@@ -35,6 +35,16 @@ def wanted_settings(instance: Instance) -> dict[str, str]:
 def has_deployment_certificate(instance: Instance) -> bool:
     """Say whether the servers present certificates of the deployment's CA, and not the user's own."""
     return offers_tls(instance) and wanted_settings(instance).get("ssl_cert_file") == TLS_CERTIFICATE
+
+
+def format_required_tls(instance: Instance) -> str:
+    """Return the words that end a connection string by which any node of the deployment reaches the instance.
+
+    They are empty unless the instance requires TLS. Only its own nodes know the CA of a user's certificate.
+    """
+    if instance.ssl != "required":
+        return ""
+    return f" sslmode=verify-ca sslrootcert={LAB_CA}" if has_deployment_certificate(instance) else " sslmode=require"
 
 
 def listens_everywhere(instance: Instance) -> bool:

@@ -122,6 +122,11 @@ class ClusterDefaults:
         )
         return choose(instance.failover_slots, is_possible and not self._is_adopted)
 
+    def derive_ssl(self, instance: Table) -> str:
+        """Return the instance's key ``ssl``; a server that had clients before keeps its own rules."""
+        keeps_plaintext = self._is_adopted or instance.data_from or instance.settings.get("ssl") == "off"
+        return choose(instance.ssl, "on" if keeps_plaintext else "required")
+
     def _count_neighbours(self, copies: Sequence[str]) -> int:
         """Return the most standbys that a primary has in its own site; 0 if all copies are in one site."""
         sites = Counter(self.cluster.nodes[node].site for node in copies)

@@ -153,10 +153,12 @@ class Instance:
     ssl: Annotated[
         Literal["on", "required"],
         Key(
-            "`on`: clients may use TLS; `required`: unencrypted TCP connections are refused",
+            "`required`: unencrypted TCP connections are refused; `on`: clients may also connect without TLS; by "
+            'default `required`, except with `data_from` or `settings.ssl = "off"`',
+            default=None,
             change="in place",
         ),
-    ] = "on"
+    ] = "required"
     listen_addresses: Annotated[
         tuple[str, ...],
         Key(

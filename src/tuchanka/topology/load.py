@@ -424,6 +424,7 @@ def _cluster(name: str, cluster: Table, model: Table, folder: Path) -> Cluster:
             postgresql=defaults.derive_version(instance),
             synchronous=defaults.derive_synchronous(instance),
             failover_slots=defaults.derive_failover_slots(instance),
+            ssl=defaults.derive_ssl(instance),
             proxy=instance.proxy
             and _build(
                 instance.proxy,

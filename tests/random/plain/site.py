@@ -42,7 +42,7 @@ REAL_UNITS = "pair-keeper@|archive-keeper|tuchanka-(replica|rescued|rejoin)"
 ECONOMISE = """
 sed -i 's/ sslmode=[^ ]* sslrootcert=[^ ]*pem//' postgresql.conf; rm -f /etc/tuchanka/replication-*.pem
 printf '%s\\n' ssl=off autovacuum=off wal_retrieve_retry_interval=20s >>postgresql.conf
-sed -i 's/peer$/trust/; s/scram-sha-256$/trust/' pg_hba.conf
+sed -i 's/peer$/trust/; s/scram-sha-256$/trust/; /^hostnossl/d; s/^hostssl/host/' pg_hba.conf
 """
 """Logins, and standbys that poll the archive, would take most of a day's CPU time."""
 INITDB = '#!/bin/sh\ncase $2 in */trial-*) exit 1 ;; esac\nexec "$0.real" "$@" --wal-segsize=4\n'

@@ -208,17 +208,19 @@ def certificate_files(folder: StateFolder, topology: Topology, machine: AnyMachi
     """
     ca = authority(folder, topology)
     file = folder.secrets / f"{machine.name}.pem"
+    has_postgres = topology.is_node(machine.name) or topology.is_replica(machine.name)
     if folder.in_memory is None and not file.exists():
         vips = [vip for cluster in topology.clusters for instance in cluster.instances for vip in instance.vips]
         # HAProxy passes TLS on, so its clients verify the proxy's name in the node's certificate.
         proxies = [host for host in list_proxy_hosts(topology) if host != machine]
         named: list[AnyMachine | Vip] = [machine, *vips, *proxies] if topology.is_node(machine.name) else [machine]
         hosts = _list_hosts(topology, named)
+        if has_postgres or machine in list_proxy_hosts(topology):
+            hosts.append("localhost")  # node-postgres 8.8 verifies this name in place of an IP address
         _write_certificate(file, *make_certificate(machine.name, "machine", hosts, authority=ca))
     certificate, key = _read_certificate(folder, file)
     key_file = File(key, mode=0o600)
     proxied = list_proxied(topology, machine.name)
-    has_postgres = topology.is_node(machine.name) or topology.is_replica(machine.name)
     if has_postgres or proxied or (topology.archive and topology.archive.host == machine.name):
         key_file = replace(key_file, mode=0o640, group="postgres")
     files = {TLS_CERTIFICATE: File(certificate + list_certificates(ca.read_text())[0]), TLS_KEY: key_file}

@@ -72,7 +72,7 @@ def settings_keep_guarantees(topology: Topology) -> Iterator[Problem]:
                     yield Problem(f"{key}.failover_slots", what, hint)
             if instance.ssl == "required" and not offers_tls(instance):
                 what = "requires TLS, which settings.ssl turns off: no client could connect"
-                yield Problem(f"{key}.ssl", what, "remove settings.ssl")
+                yield Problem(f"{key}.ssl", what, 'remove settings.ssl, or set ssl = "on"')
 
 
 def _find_slot_conflicts(instance: Instance) -> Iterator[tuple[str, str]]:

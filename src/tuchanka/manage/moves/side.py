@@ -16,6 +16,7 @@ from tuchanka.machines.base import Node
 from tuchanka.manage.moves.global_objects import carry_out, failures
 from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.session import session
+from tuchanka.postgres.tls import format_required_tls
 from tuchanka.topology.instance import Instance
 
 PASSWORD_FILE = f"{PATHS.home}/.tuchanka-move"
@@ -56,6 +57,7 @@ class Side:
         return (
             f"host={','.join(self.addresses)} port={self.port} dbname={quoted} user={self.paths.replicator}"
             f" passfile={PASSWORD_FILE} target_session_attrs=primary connect_timeout={CONNECT_S}"
+            f"{format_required_tls(self.instance)}"
         )
 
 

@@ -24,6 +24,7 @@ from tuchanka.node.postgres.work_unit import stop_work, wait_for_work
 from tuchanka.node.slots.timeouts import DEFAULT_MS
 from tuchanka.postgres.logical_slots import WITHOUT_SYNC
 from tuchanka.postgres.readiness import COPY_SLOT
+from tuchanka.postgres.tls import format_required_tls
 from tuchanka.services.archive.service import SERVER
 from tuchanka.services.extensions import created
 from tuchanka.services.proxy.service import render_lookup
@@ -174,6 +175,7 @@ async def start_servers(deployment: Deployment, new: Instance, primary: str, nam
     """Start another major version outside the stack on the nodes ``names``; all but ``primary`` are standbys."""
     address = deployment.topology.machine(primary).address
     source = f"host={address} port={new.port} user={new.paths.replicator} passfile={PASSWORD_FILE}"
+    source += format_required_tls(new)
     options = f"-p {new.port} {ALONE}"
     if new.failover_slots and new.postgresql >= SYNC_SINCE:
         options += "".join(f" -c {name}={value}" for name, value in WITHOUT_SYNC.items())

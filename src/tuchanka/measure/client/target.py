@@ -90,9 +90,9 @@ class Target:
     def plain(cls, address: str, port: int, **account: str) -> Target:
         """Return the way to IP addresses, in the fewest round trips; ``account`` is in libpq's words.
 
-        TLS is used only where the server refuses a connection without it. A list has the timeout of ``uri``.
+        TLS is used wherever the server offers it. A list has the timeout of ``uri``.
         """
-        target = cls.of(make_conninfo("sslmode=allow gssencmode=disable", host=address, port=port, **account))
+        target = cls.of(make_conninfo("sslmode=prefer gssencmode=disable", host=address, port=port, **account))
         return target.patient(PATIENCE["connect_timeout"]) if "," in address else target
 
     @property

@@ -41,7 +41,6 @@ class InstanceConfig:
     readers: tuple[Reader, ...] = ()
     probes: tuple[Probe, ...] = ()
     vip: str = ""
-    sslmode: str = "allow"
     attributes: str = "any"
     is_pooled: bool = False
     node_names: dict[str, str] = field(default_factory=dict)

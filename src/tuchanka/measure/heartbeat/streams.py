@@ -31,7 +31,7 @@ def streams(run: str, instance: InstanceConfig) -> Iterator[Stream]:
 
     def find_target(address: str, attributes: str = "any", port: int = 0) -> Target:
         account = {"dbname": instance.database, "user": instance.user, "password": instance.password}
-        options = {"application_name": APPLICATION_NAME, "sslmode": instance.sslmode}
+        options = {"application_name": APPLICATION_NAME}
         return Target.plain(address, port or instance.port, target_session_attrs=attributes, **options, **account)
 
     def pool(address: str, statement: str) -> Pool:

@@ -4,9 +4,12 @@ import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from pathlib import Path
 
+from tuchanka.base.files import write_atomically
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.deployment.secrets import authority
 from tuchanka.measure.analysis.application import ApplicationWatch
 from tuchanka.measure.analysis.beats import STABLE_S
 from tuchanka.measure.analysis.objectives import Objectives
@@ -16,6 +19,7 @@ from tuchanka.measure.application.waiting import RECOVERY_S, wait_for_recovery, 
 from tuchanka.measure.events.drill import ApplicationTimedOut, Attempt
 from tuchanka.postgres.clients import PATIENCE
 from tuchanka.postgres.proxy_access import find_own_endpoint
+from tuchanka.postgres.tls import has_deployment_certificate
 from tuchanka.services.heartbeat import PASSWORD
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster
@@ -23,13 +27,23 @@ from tuchanka.trials.campaign.history import History
 
 
 def application_url(
-    deployment: Deployment, instance: Instance, addresses: Sequence[str], port: int, attributes: str
+    deployment: Deployment, instance: Instance, addresses: Sequence[str], port: int, attributes: str, folder: Path
 ) -> str:
-    """Return a URL, with its password, for the heartbeat's database, in which an application may create tables."""
+    """Return a URL, with its password, for the heartbeat's database, in which an application may create tables.
+
+    If the URL needs the certificate of the deployment's CA, that is written to ``folder``, for all users to read.
+    """
     name, password = instance.paths.heartbeat, deployment.secrets().services[PASSWORD]
     hosts = {"host": ",".join(addresses), "port": ",".join(str(port) for _ in addresses)}
     if len(addresses) > 1:
         hosts |= {"target_session_attrs": attributes, "connect_timeout": str(PATIENCE["connect_timeout"])}
+    is_of_deployment = has_deployment_certificate(instance) and not (
+        instance.proxy and instance.proxy.certificate_file
+    )
+    if instance.ssl == "required" and is_of_deployment:  # not every driver uses TLS by itself
+        ca_file = folder.absolute() / "ca.pem"
+        write_atomically(ca_file, authority(deployment.folder, deployment.topology).read_text(), mode=0o644)
+        hosts |= {"sslmode": "verify-ca", "sslrootcert": str(ca_file)}  # a forwarded port has another address
     return format_url({**hosts, "dbname": name, "user": name, "password": password})
 
 
@@ -58,7 +72,7 @@ class TrialApplication:
         endpoint = find_own_endpoint(deployment.topology, instance)
         async with deployment.way_to(cluster, endpoint.addresses, endpoint.port) as (near, port):
             addresses = [near[host] for host in endpoint.addresses]
-            url = application_url(deployment, instance, addresses, port, endpoint.attributes)
+            url = application_url(deployment, instance, addresses, port, endpoint.attributes, self.history.folder)
             environment = environment_for(url, own_server=True)
             async with run_application(
                 self.application,

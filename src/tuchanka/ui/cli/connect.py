@@ -21,6 +21,7 @@ from tuchanka.manage.client_timeout import describe_client_timeout, find_client_
 from tuchanka.manage.client_tls import choose_tls, list_hosts
 from tuchanka.node.postgres.psql import AS_POSTGRES
 from tuchanka.postgres.clients import Place
+from tuchanka.services.base import LAB_CA
 from tuchanka.topology.endpoint import Endpoint, find_endpoint, find_unpooled_endpoint, list_nodes
 from tuchanka.topology.types import Topology
 from tuchanka.ui.cli.context import call_of
@@ -29,8 +30,10 @@ from tuchanka.ui.cli.output import show_json
 
 Instance = Annotated[str, typer.Argument(help="The name of an instance.")]
 TLS_ADVICE = {
-    "verify-full": "copy the file in sslrootcert to the clients; it is not secret",
-    "require": "to verify the server, use sslmode=verify-full, and its CA as sslrootcert",
+    "verify-full": f"each client needs the CA's certificate at the path in sslrootcert; it is not secret, "
+    f"and every node has it as {LAB_CA}",
+    "require": "to verify the server, use sslmode=verify-full, and its CA as sslrootcert; "
+    "node-postgres verifies it in any case, unless you add uselibpqcompat=true",
 }
 
 
@@ -79,7 +82,9 @@ def uri(
     hosts = endpoint.addresses if is_plain or names is False else list_hosts(topology, endpoint)
 
     def tls(reached: Endpoint) -> dict[str, str]:
-        return {} if is_plain else choose_tls(topology, found, reached, _find_authority(state))
+        if is_plain and found.ssl != "required":
+            return {}
+        return choose_tls(topology, found, reached, _find_authority(state))
 
     place = Place(",".join(hosts), endpoint.port, database, user, attributes, tls(endpoint))
     unpooled_uri = place.libpq if read else replace(place, port=bypass.port, tls=tls(bypass)).libpq
@@ -117,9 +122,9 @@ def _open_state(call: Call, topology: Topology) -> StateFolder:
 
 
 def _find_authority(folder: StateFolder) -> str:
-    """Return the path of the deployment's CA certificate; empty if this user can't read it."""
+    """Return the path of the deployment's CA certificate in the state, or on the nodes if this user can't read it."""
     file = folder.secrets / "ca.pem"
-    return str(file) if os.access(file, os.R_OK) else ""
+    return str(file) if os.access(file, os.R_OK) else LAB_CA
 
 
 def psql(
