@@ -3,6 +3,7 @@
 import subprocess
 from importlib import resources
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -11,6 +12,7 @@ from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.secrets import authority, certificate_files
 from tuchanka.manage.apply.planning.wanted import parse_settings
+from tuchanka.manage.moves.side import Side
 from tuchanka.postgres.config import NONLOCAL_BIND
 from tuchanka.stacks.common.replication_tls import NO_ROOT, join_certificates
 from tuchanka.topology.load import parse
@@ -60,11 +62,7 @@ def test_required_tls_comes_before_every_rule_that_lets_another_machine_in() -> 
 def test_other_client_networks_leave_the_cluster_its_own_connections() -> None:
     found = rules('client_networks = ["10.1.0.0/16"]')
     assert "host all all 10.77.0.0/24 scram-sha-256" not in found
-    assert found[-3:] == [
-        "host all all 10.77.0.12/32 scram-sha-256",
-        "host all replicator,heartbeat 10.77.0.0/24 scram-sha-256",
-        "host all all 10.1.0.0/16 scram-sha-256",
-    ]
+    assert found[-2:] == ["host all all 10.77.0.12/32 scram-sha-256", "host all all 10.1.0.0/16 scram-sha-256"]
 
 
 def test_a_server_always_listens_on_its_node_and_its_vips() -> None:
@@ -101,3 +99,16 @@ def test_a_node_whose_clock_is_years_behind_accepts_the_certificates(tmp_path: P
     certificate_files(folder, topology(), topology().machine("pg1"))
     argv = ["openssl", "verify", "-x509_strict", "-attime", "1600000000", "-trusted", "ca.pem", "pg1.pem"]
     subprocess.run(argv, cwd=folder.secrets, check=True, capture_output=True)
+
+
+@pytest.mark.parametrize(
+    ("keys", "ending"),
+    [
+        ((), "sslmode=verify-ca sslrootcert=/etc/tuchanka/ca.pem"),
+        (('settings.ssl_cert_file = "/own.pem"',), "sslmode=require"),
+        (('settings.ssl = "off"',), "connect_timeout=3"),
+    ],
+)
+def test_a_move_replicates_with_the_tls_that_its_source_requires(keys: tuple[str, ...], ending: str) -> None:
+    source = Side("shop", topology(*keys).clusters[0].instances[0], Mock(), (), ("10.77.0.11",), 1)
+    assert source.connection("shop").endswith(ending)

@@ -24,7 +24,7 @@ def bed(tmp_path: Path) -> Iterator[Bed]:
 def test_the_whole_page_works_from_an_installed_wheel(installed: Path, bed: Bed, chat: Path) -> None:
     outputs = follow_deploy_page(bed, installed / "bin")
     assert {"test pg1", "test pg2"} <= read_events(chat)
-    assert "10.77.0.101" in outputs["tuchanka --topology my.toml uri shop"]
+    assert "10.77.0.101" in outputs["tuchanka --topology my.toml uri shop --user app"]
     assert list(bed.file.parent.glob("tuchanka-reports/*/summary.json"))
     wait_for(lambda: is_synchronous(bed), "a synchronous pair", every=1)
     wait_for(lambda: not bed.tuchanka("archive", "status", check=False).returncode, "a complete archive", every=3)

@@ -19,6 +19,8 @@ pytestmark = pytest.mark.slow
 
 SEED, RULE_SETS, CLIENTS = int(os.environ.get("SEED", "0")), int(os.environ.get("RULE_SETS", "10")), 10
 SOURCES = ("192.168.71.200", "10.1.0.5", "10.1.1.77", "10.2.0.5")
+OPEN = 'ssl = "on"\nprivileged_clients = true\n'
+"""Leaves all decisions to the rules of a test."""
 FIELDS = (
     ("host", "host", "host", "hostssl", "hostnossl", "hostnogssenc"),
     ("all", "all", "all", "shop", 'app,"payroll"', "sameuser", "samerole", '"all"', "replication"),
@@ -30,7 +32,7 @@ FIELDS = (
 
 def make_topology(rules: list[str], networks: list[str], pooling: str = "transaction", more: str = "") -> Topology:
     text = ROUTED.replace('"transaction"', f'"{pooling}"{more}')
-    return parse(f"{text}hba = {json.dumps(rules)}\nclient_networks = {json.dumps(networks)}\n", "t")
+    return parse(f"{text}{OPEN}hba = {json.dumps(rules)}\nclient_networks = {json.dumps(networks)}\n", "t")
 
 
 def draw_topology(draw: Random) -> Topology:

@@ -19,6 +19,17 @@ def list_hosts(topology: Topology, endpoint: Endpoint) -> tuple[str, ...]:
     return endpoint.addresses
 
 
+def find_role_problem(instance: Instance, endpoint: Endpoint, role: str) -> str | None:
+    """Return why clients can't use this role, which may be empty, at the endpoint; ``None`` if they may."""
+    if not role:
+        return "these settings have no role"
+    if role == "postgres" and endpoint.is_pooled:
+        return "PgBouncer admits no superuser"
+    if role == "postgres" and not (instance.privileged_clients or instance.data_from):
+        return "postgres can't log in over TCP, unless a line in hba admits it"
+    return None
+
+
 def choose_tls(topology: Topology, instance: Instance, endpoint: Endpoint, ca_file: str) -> dict[str, str]:
     """Return libpq's options for TLS; ``ca_file`` is where clients have the certificate of the deployment's CA."""
     if endpoint.is_pooled:

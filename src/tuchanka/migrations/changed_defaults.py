@@ -91,6 +91,12 @@ CHANGED_DEFAULTS = (
         "logical slots with the option failover survive a failover, and their consumers wait for the standbys",
     ),
     ChangedDefault(INSTANCE, "ssl", "on", "clients that connect without TLS are refused"),
+    ChangedDefault(
+        INSTANCE,
+        "privileged_clients",
+        True,
+        "postgres can't log in over TCP, and the cluster's own roles log in only from its machines",
+    ),
     ChangedDefault("archive", "full", "1d", "full backups are weekly, so the archive needs less space"),
     ChangedDefault("archive", "differential", "6h", "differential backups are daily, so a recovery replays more WAL"),
     ChangedDefault("archive", "block_incremental", False, "a differential backup stores only the changed blocks"),

@@ -20,7 +20,10 @@ JDBC_SERVER_TYPES = {"read-write": "primary", "prefer-standby": "preferSecondary
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where clients connect to, and as whom. ``host`` may be a list; ``attributes`` is ``target_session_attrs``."""
+    """Where clients connect to, and as whom. An empty ``role`` is left to the client.
+
+    ``host`` may be a list; ``attributes`` is ``target_session_attrs``.
+    """
 
     host: str
     port: int
@@ -43,7 +46,7 @@ class Place:
         """For any driver: options that one of them doesn't know, it sends to the server, which refuses them."""
         role, database = quote(self.role, safe=""), quote(self.database, safe="")
         options = urlencode({**self._choice, **self.tls}, safe="/", quote_via=quote)
-        return f"postgresql://{role}@{self._servers}/{database}{options and '?'}{options}"
+        return f"postgresql://{role}{role and '@'}{self._servers}/{database}{options and '?'}{options}"
 
     @property
     def libpq(self) -> str:
@@ -54,20 +57,21 @@ class Place:
     def jdbc(self) -> str:
         """For pgjdbc."""
         choice = {"targetServerType": JDBC_SERVER_TYPES[self.attributes]} if self._choice else {}
-        options = urlencode({"user": self.role, **choice, **self.tls, **JDBC_PATIENCE})
+        options = urlencode({**({"user": self.role} if self.role else {}), **choice, **self.tls, **JDBC_PATIENCE})
         return f"jdbc:postgresql://{self._servers}/{quote(self.database, safe='')}?{options}"
 
     @property
     def pgpass(self) -> str:
         """A line of ``~/.pgpass`` for each host, but for the password."""
-        names = (one.replace("\\", r"\\").replace(":", r"\:") for one in (self.database, self.role))
+        names = (one.replace("\\", r"\\").replace(":", r"\:") for one in (self.database, self.role or "USER"))
         rest = ":".join((str(self.port), *names, "PASSWORD"))
         return "\n".join(f"{host}:{rest}" for host in self.host.split(","))
 
     @property
     def environment(self) -> Mapping[str, str]:
         """The variables that libpq reads."""
-        found = {"PGHOST": self.host, "PGPORT": str(self.port), "PGDATABASE": self.database, "PGUSER": self.role}
+        found = {"PGHOST": self.host, "PGPORT": str(self.port), "PGDATABASE": self.database}
+        found |= {"PGUSER": self.role} if self.role else {}
         found |= {"PGTARGETSESSIONATTRS": self.attributes} if self._choice else {}
         found |= {f"PG{name.upper()}": value for name, value in self.tls.items()}
         return found | ({"PGCONNECT_TIMEOUT": str(PATIENCE["connect_timeout"])} if "," in self.host else {})

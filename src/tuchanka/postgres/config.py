@@ -9,9 +9,10 @@ from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.node.postgres.replicator import verifying
 from tuchanka.node.slots.timeouts import DEFAULT_MS
-from tuchanka.postgres import log_files, rewind, tls
+from tuchanka.postgres import log_files, tls
 from tuchanka.postgres.hba import split_local_rules
 from tuchanka.postgres.logical_slots import TIMEOUT_OVERRIDES, derive_sync_settings
+from tuchanka.postgres.privileged_logins import list_node_roles, render_machine_rules, render_refusals
 from tuchanka.postgres.proxy_access import render_server_rules
 from tuchanka.postgres.sizing import is_english, sized_settings
 from tuchanka.services import registry
@@ -127,6 +128,8 @@ def instance_files(
             admits_nodes=not instance.role_prefix,  # without the prefix, clients may rely on that
             restricted=bool(instance.hba or hba) or not {*map(str, list_trusted_subnets(topology))} <= {*networks},
             proxies=[*render_server_rules(topology, instance, node, node_roles)],
+            machine_rules=[*render_machine_rules(topology, instance)],
+            refusals=[*render_refusals(instance)],
             requires_tls=instance.ssl == "required",
         ),
         "pg_ident.conf": "".join(f"{line}\n" for line in ident) or "# no user name maps\n",
@@ -146,11 +149,6 @@ def instance_files(
     if not tls.listens_everywhere(instance):
         files[NONLOCAL_BIND] = File(BIND_VIPS)
     return files
-
-
-def list_node_roles(instance: Instance, node: str) -> tuple[str, ...]:
-    """Return the roles as which the cluster's programs on a node log in at the other nodes."""
-    return instance.paths.replicator, instance.paths.rewind_role, rewind.role(node)
 
 
 def list_secret_settings(settings: Mapping[str, str]) -> list[str]:

@@ -6,6 +6,7 @@ from ipaddress import IPv4Address, IPv4Network
 from tuchanka.node.proxy.names import CHECK_ROLE, LOOKUP_ROLE
 from tuchanka.postgres import tls
 from tuchanka.postgres.hba import parse_rule
+from tuchanka.postgres.privileged_logins import render_refusals
 from tuchanka.postgres.proxy_rules import PHYSICAL, PLAIN, TLS, Clients, ProxyRules, derive_rules
 from tuchanka.services import registry
 from tuchanka.services.base import expand_networks
@@ -26,6 +27,7 @@ def list_client_rules(topology: Topology, instance: Instance) -> tuple[str, ...]
         *(["hostnossl all,replication all all reject"] if instance.ssl == "required" else []),
         *instance.hba,
         *(instance.inherited.hba if instance.inherited else ()),
+        *render_refusals(instance),
         *(f"host all all {network} scram-sha-256" for network in networks),
     )
 

@@ -127,6 +127,10 @@ class ClusterDefaults:
         keeps_plaintext = self._is_adopted or instance.data_from or instance.settings.get("ssl") == "off"
         return choose(instance.ssl, "on" if keeps_plaintext else "required")
 
+    def derive_privileged_clients(self, instance: Table) -> bool:
+        """Return whether ``postgres`` and the cluster's roles may log in from the clients' networks."""
+        return choose(instance.privileged_clients, self._is_adopted)
+
     def _count_neighbours(self, copies: Sequence[str]) -> int:
         """Return the most standbys that a primary has in its own site; 0 if all copies are in one site."""
         sites = Counter(self.cluster.nodes[node].site for node in copies)

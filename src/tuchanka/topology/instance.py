@@ -176,6 +176,15 @@ class Instance:
             change="in place",
         ),
     ] = ("subnet",)
+    privileged_clients: Annotated[
+        bool,
+        Key(
+            "whether `postgres` and the cluster's own roles may log in from `client_networks`; by default, and "
+            "unless `hba` admits them, those roles log in only from its machines, and `postgres` not over TCP",
+            default=None,
+            change="in place",
+        ),
+    ] = False
     max_lag_bytes: Annotated[
         int | None,
         Key(

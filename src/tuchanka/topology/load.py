@@ -425,6 +425,7 @@ def _cluster(name: str, cluster: Table, model: Table, folder: Path) -> Cluster:
             synchronous=defaults.derive_synchronous(instance),
             failover_slots=defaults.derive_failover_slots(instance),
             ssl=defaults.derive_ssl(instance),
+            privileged_clients=defaults.derive_privileged_clients(instance),
             proxy=instance.proxy
             and _build(
                 instance.proxy,

@@ -12,9 +12,9 @@ from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.leaving import refuse_while_leaving
 from tuchanka.cluster.state_store.journal import LeaveEntry, Leaving, end_entry, write_entry
 from tuchanka.manage.leave.departure import OWNERSHIP, is_used_by_others
-from tuchanka.manage.leave.plain_server import list_cluster_roles
 from tuchanka.manage.leave.removal import describe_installation
 from tuchanka.postgres import standalone
+from tuchanka.postgres.privileged_logins import list_cluster_logins
 from tuchanka.topology.load import parse
 
 KEYS = """\
@@ -55,9 +55,12 @@ def test_the_owners_archiving_stays_with_its_quotes():
 
 
 def test_only_the_clients_rules_stay():
-    rules = standalone.drop_cluster_rules(render("pg_hba.conf"), list_cluster_roles(TOPOLOGY, SHOP))
+    rules = standalone.drop_cluster_rules(render("pg_hba.conf"), list_cluster_logins(SHOP))
     assert {rule.split()[2] for rule in rules.splitlines()} == {"postgres", "all", "clerk"}
-    assert "reject" not in rules
+    assert {tuple(rule.split()[:3:2]) for rule in rules.splitlines() if "reject" in rule} == {
+        ("hostnossl", "all"),
+        ("host", "postgres"),
+    }
 
 
 @pytest.mark.parametrize("machine", ["pg1", "qw"])

@@ -115,7 +115,7 @@ def test_what_is_refused(pair: LabWithServices, alice: str, words: str, secret: 
 def test_the_standbys_key_is_of_no_use_elsewhere(pair: LabWithServices) -> None:
     first = ticket(pair, "replicator", "kerberos replicator")
     for words in ("replication=database", "gssencmode=require sslmode=disable"):
-        assert "no password supplied" in log_in(pair, f"user=replicator {words}", first=first)
+        assert "rejects connection" in log_in(pair, f"user=replicator {words}", first=first)
 
 
 def test_an_expired_ticket_is_refused(pair: LabWithServices, alice: str) -> None:

@@ -34,6 +34,14 @@ def test_the_safe_client_timeout_is_in_the_text_and_in_json(capsys: pytest.Captu
     assert (advice in printed.out, advice in printed.err) == ("timing" in words, "uri" in words)
 
 
+def test_the_defaults_verify_the_server_and_name_no_role(capsys: pytest.CaptureFixture[str]):
+    assert main(["--topology", str(ROOT / "examples/servers.toml"), "uri", "shop"]) == 0
+    printed = capsys.readouterr()
+    assert "postgresql://10.77.0.101:5432/postgres?sslmode=verify-full&sslrootcert=/" in printed.out
+    assert "user=" not in printed.out.lower()
+    assert all(advice in printed.err for advice in ("/etc/tuchanka/ca.pem", "--user"))
+
+
 def test_an_asynchronous_instance_gets_no_advice(capsys: pytest.CaptureFixture[str]):
     assert main(["uri", "krogan2"]) == 0
     assert "timeout" not in capsys.readouterr().err
@@ -78,7 +86,7 @@ def test_a_domain_gives_names_that_clients_verify(
 
 
 @pytest.mark.parametrize(
-    ("words", "host", "sslmode"), [([], "10.77.0.101", None), (["--names"], "shop.example.com", "require")]
+    ("words", "host", "sslmode"), [([], "10.77.0.101", None), (["--names"], "shop.example.com", "verify-full")]
 )
 def test_an_older_deployment_keeps_its_addresses(
     capsys: pytest.CaptureFixture[str],
@@ -91,7 +99,7 @@ def test_an_older_deployment_keeps_its_addresses(
 ):
     monkeypatch.setattr("tuchanka.cluster.deployment.servers.USERS_ROOT", tmp_path)
     file = tmp_path / "my.toml"
-    file.write_text(f'domain = "example.com"\n{(ROOT / "examples/servers.toml").read_text()}')
+    file.write_text(f'domain = "example.com"\n{(ROOT / "examples/servers.toml").read_text()}ssl = "on"')
     marker = folder_of(load(file)).marker
     marker.parent.mkdir(parents=True)
     marker.write_text(json.dumps({"version": 2}))

@@ -26,6 +26,7 @@ from tuchanka.node.slots.timeouts import RESET_ROLE_DEFAULT
 from tuchanka.postgres import rewind, standalone
 from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.postgres.config import list_secret_settings
+from tuchanka.postgres.privileged_logins import list_cluster_logins
 from tuchanka.postgres.single_server import read_as_postgres
 from tuchanka.services.proxy.service import render_removal
 from tuchanka.stacks.common.own_objects import OWN_SESSION, list_own_roles
@@ -130,7 +131,7 @@ async def _stage_config(topology: Topology, machine: Node, instance: Instance, s
     }
     rules = await read_as_postgres(machine, f"{paths.config}/pg_hba.conf")
     texts = {
-        "pg_hba.conf": standalone.drop_cluster_rules(rules, list_cluster_roles(topology, instance)),
+        "pg_hba.conf": standalone.drop_cluster_rules(rules, list_cluster_logins(instance)),
         "pg_ident.conf": await read_as_postgres(machine, f"{paths.config}/pg_ident.conf"),
         "postgresql.conf": standalone.render_settings(settings),
     }

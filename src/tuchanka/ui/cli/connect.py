@@ -18,7 +18,7 @@ from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.recorded import with_recorded_factors
 from tuchanka.cluster.deployment.servers import folder_of
 from tuchanka.manage.client_timeout import describe_client_timeout, find_client_timeout
-from tuchanka.manage.client_tls import choose_tls, list_hosts
+from tuchanka.manage.client_tls import choose_tls, find_role_problem, list_hosts
 from tuchanka.node.postgres.psql import AS_POSTGRES
 from tuchanka.postgres.clients import Place
 from tuchanka.services.base import LAB_CA
@@ -40,7 +40,7 @@ TLS_ADVICE = {
 def uri(
     context: typer.Context,
     instance: Instance,
-    user: Annotated[str, typer.Option(help="The role to connect as.")] = "postgres",
+    user: Annotated[str, typer.Option(help="The role to connect as.", show_default="none")] = "",
     database: Annotated[str, typer.Option(help="The database to connect to.")] = "postgres",
     read: Annotated[bool, typer.Option("--read", help="Connect to a standby.")] = False,
     unpooled: Annotated[
@@ -112,8 +112,8 @@ def uri(
             typer.echo(TLS_ADVICE[place.tls["sslmode"]], err=True)
         if timeout:
             typer.echo(describe_client_timeout(timeout), err=True)
-        if endpoint.is_pooled and user == "postgres":
-            typer.echo("PgBouncer admits no superuser: name your application's role with --user", err=True)
+        if problem := find_role_problem(found, endpoint, user):
+            typer.echo(f"{problem}: name your application's role with --user", err=True)
 
 
 def _open_state(call: Call, topology: Topology) -> StateFolder:

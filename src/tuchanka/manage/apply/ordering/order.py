@@ -24,6 +24,7 @@ from tuchanka.manage.apply.steps.configuration import ChangeFiles
 from tuchanka.manage.apply.steps.credentials import AddAuthority, RenewCertificates, RenewPasswords, ReplaceKeys
 from tuchanka.manage.apply.steps.machines import InstallMachines, RetireMachine
 from tuchanka.manage.apply.steps.members import CreateCluster
+from tuchanka.manage.apply.steps.servers import ConfigureServer
 from tuchanka.manage.apply.steps.updates import AdmitProxies
 from tuchanka.manage.install.renewal import Renewable
 from tuchanka.topology.types import Cluster, Topology
@@ -260,7 +261,10 @@ def _plan_other_machines(change: TopologyChange, but: Collection[str]) -> Iterat
     """Yield the steps that write all files that the topology changes, on each machine that is not in ``but``."""
     for machine, paths in sorted(change.plan.asked.items()):
         if machine not in but:
-            yield from plan_write(machine, {path: find_impact(change.desired, machine, path) for path in paths})
+            impacts = {path: find_impact(change.desired, machine, path) for path in paths}
+            yield from plan_write(machine, impacts)
+            for path in (path for path in paths if impacts[path].instance and path.endswith("/pg_hba.conf")):
+                yield ConfigureServer(machine, impacts[path].instance, (path,), ())  # it names every cluster's nodes
 
 
 def _plan_new_domain(change: TopologyChange) -> Iterator[Step]:

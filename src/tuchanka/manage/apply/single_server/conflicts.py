@@ -11,10 +11,11 @@ from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.machines.systems import system_of
 from tuchanka.manage.apply.planning.compare import mask_secrets
 from tuchanka.manage.apply.planning.server import AT_LEAST
-from tuchanka.postgres.config import list_node_roles, list_secret_settings
+from tuchanka.postgres.config import list_secret_settings
 from tuchanka.postgres.effective import weaknesses
 from tuchanka.postgres.hba import find_hidden_rules
 from tuchanka.postgres.known import amount
+from tuchanka.postgres.privileged_logins import list_cluster_logins
 from tuchanka.postgres.single_server import SingleServer, Slot, read_rules
 from tuchanka.postgres.sizing import SLOT_BOUND
 from tuchanka.postgres.standalone import has_former_certificate
@@ -185,15 +186,11 @@ def _check_dependents(server: SingleServer) -> Iterator[Finding]:
 
 def _check_logins(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Finding]:
     """Yield a problem and hint for shadowed pg_hba.conf rules, and if only postgres may read postgresql.conf."""
-    own_roles = {
-        instance.paths.heartbeat,
-        *(role for node in instance.nodes for role in list_node_roles(instance, node)),
-    }
     hidden: dict[str, str] = {}
     for node in instance.nodes:
         text = machine_files(topology, node)[f"{instance.paths.config}/pg_hba.conf"].content
         text = re.sub(r"# A proxy hides(.+\n)+", "", text)  # these rules follow from the inherited rules
-        hidden.update(find_hidden_rules(read_rules(text), server.hba, own_roles))
+        hidden.update(find_hidden_rules(read_rules(text), server.hba, list_cluster_logins(instance)))
     for rule, first in hidden.items():
         what = f"in pg_hba.conf, '{_format_rule(first)}' will hide '{_format_rule(rule)}' where both match"
         yield what, "make sure that those clients can log in by the first rule, or give them another role"
