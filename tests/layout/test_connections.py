@@ -47,6 +47,7 @@ INDIRECT = {
 EXEMPT = {
     "api/opening.py DEPLOYED": "the names of commands",
     "machines/systems/dnf.py OF_PGDG": "the files by which dnf chooses a package",
+    "manage/apply/lockouts.py SHOW_CLIENTS": "PgBouncer's console, which runs no SQL",
     "measure/load/habits.toml": "plays an application, in databases that it has just made from template0",
     "node/agent/caught_up.py DATABASE": "a copy of the options",
     "node/agent/caught_up.py _query_server": "uses that copy",

@@ -20,6 +20,7 @@ from tuchanka.cluster.deployment.watchdogs import (
 )
 from tuchanka.cluster.health import list_problems
 from tuchanka.manage.apply import changes, outside_replicas
+from tuchanka.manage.apply.lockouts import add_lockouts
 from tuchanka.manage.apply.planning import watchdog_rules as rules
 from tuchanka.manage.apply.planning.model import Plan, as_warnings
 from tuchanka.manage.apply.planning.plan import plan_deployment
@@ -86,7 +87,7 @@ async def plan_with_watchdogs(
     plan = await add_replicas(deployment, survey.topology, survey.plan, silences, take_over=take_over)
     if text and plan.keys:
         plan = replace(plan, new_defaults=list_new_defaults(text, deployment.folder.read_topology()))
-    return replace(survey, plan=plan)
+    return replace(survey, plan=await add_lockouts(deployment, survey.topology, plan, take_over=take_over))
 
 
 async def _plan_clusters(

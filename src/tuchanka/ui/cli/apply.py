@@ -34,7 +34,10 @@ def apply(
         ),
     ] = False,
     prune: Annotated[
-        bool, typer.Option("--prune", help="Remove nodes, instances and VIPs that the topology no longer has.")
+        bool,
+        typer.Option(
+            "--prune", help="Remove nodes, instances, VIPs and clients' access that the topology no longer has."
+        ),
     ] = False,
     renew: Annotated[
         list[Renewable] | None,

@@ -32,6 +32,7 @@ def refuse_unsupported_change(change: TopologyChange, *, prune: bool) -> None:
         raise DeploymentError(what, where=f"{desired.source}: {key}", hint=hint, code="key-unchangeable")
     if not prune:
         _refuse_removals(change)
+        _refuse_lockouts(plan)
     archive_removal.refuse_unsafe_removal(applied, desired, prune=prune)
     host_moves.refuse_unsafe_move(plan, change.earlier, desired, prune=prune)
     proxies.refuse_new_breaches(applied, desired, plan.new)
@@ -49,6 +50,13 @@ def _refuse_removals(change: TopologyChange) -> None:
     if endpoints := [*_list_removed_endpoints(change.applied, change.desired, change.plan.new)]:
         what = f"clients may still use {' and '.join(endpoints)}"
         raise DeploymentError(what, where=source, hint="pass --prune to confirm the removal", code="needs-prune")
+
+
+def _refuse_lockouts(plan: Plan) -> None:
+    """Refuse rules under which a connected client could not log in again."""
+    for lockout in plan.lockouts:
+        others = f", and {len(plan.lockouts) - 1} more that 'tuchanka plan' lists" if plan.lockouts[1:] else ""
+        raise DeploymentError(lockout.what + others, where=lockout.where, hint=lockout.hint, code="client-locked-out")
 
 
 def _list_removed_endpoints(applied: Topology, desired: Topology, new_clusters: Collection[str]) -> Iterator[str]:

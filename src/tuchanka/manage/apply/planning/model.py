@@ -111,6 +111,7 @@ class Plan:
     answers to the work that it needs, if any; the ``edited_replicas`` have manual changes, and are left alone. The
     ``silent_replicas`` are left alone, too. The bare machines with ``former_owners`` are taken over.
     ``new_defaults`` are the changed keys that the topology's file omits.
+    ``lockouts`` are the connected clients that the new rules would refuse.
     """
 
     keys: tuple[str, ...] = ()
@@ -136,6 +137,7 @@ class Plan:
     silent_replicas: Mapping[str, str] = field(default_factory=dict)
     former_owners: tuple[FormerOwner, ...] = ()
     new_defaults: tuple[NewDefault, ...] = ()
+    lockouts: tuple[Problem, ...] = ()
 
     @property
     def empty(self) -> bool:
