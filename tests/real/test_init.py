@@ -51,6 +51,7 @@ def test_init_asks_at_a_terminal_and_changes_no_server(bed: Bed):
     before = [bed.on(host, LIST_FILES) for host in HOSTS]
     with bed.open_terminal(PROGRAM, "init", *HOSTS, "--ssh-config", bed.config) as terminal:
         answers = (("cloud.: ", "10.77.0.12"), ("of pg2.*cloud.: ", VIP[1]), ("dc3]: ", "A, b c"))
+        answers += ((r"clients \[10.77.0.0/24]: ", ""),)
         for question, answer in (*answers, ("webhook.*none]: ", ""), ("Second repository.*none]: ", "")):
             terminal.expect(question)
             terminal.sendline(answer)

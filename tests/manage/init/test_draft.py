@@ -70,6 +70,15 @@ def test_a_draft_with_a_receiver_and_a_second_repository_has_at_most_20_lines(pl
     assert made.secret_files == ("my.passphrase", "secrets/hook", "s3.key")
 
 
+def test_the_clients_networks_are_shown_and_can_be_chosen(capsys: pytest.CaptureFixture[str]):
+    assert "client_networks" not in draft(make_servers(FLAT)).text
+    assert "assuming 10.77.0.0/24 (option --allow)" in capsys.readouterr().err
+    made = draft(make_servers(FLAT), allow="10.1.0.0/16, 10.77.0.50")
+    assert parse(made.text, "my.toml").clusters[0].instances[0].client_networks == ("10.1.0.0/16", "10.77.0.50/32")
+    with raises_code(InputError, "invalid-answer", "--allow"):
+        draft(make_servers(FLAT), allow="10.1.0.1/16")
+
+
 def test_check_names_the_receiver_and_the_repository_that_a_draft_lacks():
     assert {"archive", "notify"} <= {problem.where for problem in lint(parse(draft(make_servers(FLAT)).text, "my"))}
 

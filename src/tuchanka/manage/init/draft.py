@@ -5,7 +5,7 @@ import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from ipaddress import IPv4Address, IPv4Network
+from ipaddress import IPv4Address, IPv4Network, ip_network
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.machines.systems import SYSTEMS
@@ -35,6 +35,7 @@ class Choices:
     addresses: Mapping[str, str] = field(default_factory=dict)
     ssh_config: str | None = None
     client_subnet: str | None = None
+    allow: str | None = None
     url_file: str | None = None
     second_repository: str | None = None
 
@@ -74,6 +75,7 @@ def draft_topology(servers: Sequence[ServerFacts], choices: Choices, ask: Ask) -
     is_routed = attachments[0].subnet != attachments[1].subnet
     sites = _choose_sites(names, choices, ask, is_routed=is_routed)
     members = tuple(map(Member, names, servers, attachments, sites, strict=True))
+    client_networks = _choose_client_networks(attachments[:2], choices.allow, ask)
     url_file = _choose_url_file(choices.url_file, ask)
     second_repository = _choose_second_repository(names[2], choices.second_repository, ask)
     release = nodes[0].release
@@ -86,6 +88,7 @@ def draft_topology(servers: Sequence[ServerFacts], choices: Choices, ask: Ask) -
         is_routed=is_routed,
         port=port,
         usual_port=USUAL_PORT,
+        client_networks=client_networks,
         url_file=url_file,
         second_repository=second_repository,
         vip=vip,
@@ -182,6 +185,26 @@ def _parse_sites(taken: Collection[str], text: str, *, is_routed: bool) -> list[
     if is_routed and sites[0] == sites[1]:
         raise ValueError("puts nodes of different subnets in one site, but a site has one subnet")
     return sites
+
+
+def _choose_client_networks(nodes: Sequence[Attachment], option: str | None, ask: Ask) -> list[str]:
+    """Return the networks from which clients may log in; none if those are the nodes' subnets, as by default."""
+    subnets = [*dict.fromkeys(str(link.subnet) for node in nodes for link in (node, node.client) if link)]
+
+    def parse(text: str) -> list[str]:
+        try:
+            networks = [*dict.fromkeys(str(ip_network(word.strip())) for word in text.split(","))]
+        except ValueError as error:
+            raise ValueError("is not a list of networks, such as 10.1.0.0/16,10.2.0.5/32") from error
+        return [] if {*networks} == {*subnets} else networks
+
+    return Question(
+        "every host in the clients' networks can try to log in with a password",
+        "Networks of the clients",
+        "--allow CIDR,CIDR",
+        parse,
+        ",".join(subnets),
+    ).resolve(option, ask)
 
 
 def _choose_url_file(option: str | None, ask: Ask) -> str | None:

@@ -59,6 +59,10 @@ def init(
     port: Annotated[
         str | None, typer.Option(metavar="NUMBER", help="PostgreSQL's port.", show_default="5432; ask if it is taken")
     ] = None,
+    allow: Annotated[
+        str | None,
+        typer.Option(metavar="CIDR,CIDR", help="The networks from which clients may log in.", show_default="ask"),
+    ] = None,
     webhook_file: Annotated[
         str | None,
         typer.Option(metavar="FILE", help="A file with the URL for notifications, or none.", show_default="ask"),
@@ -98,6 +102,7 @@ def init(
         vip=vip,
         sites=sites,
         port=port,
+        allow=allow,
         client_subnet=client_subnet,
         url_file=webhook_file,
         second_repository=second_repository,
