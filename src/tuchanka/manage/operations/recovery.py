@@ -91,9 +91,11 @@ def _list_steps(plan: RecoveryPlan) -> Iterator[PlannedStep]:
         )
     for copy in plan.copies:
         name, node, until = copy.refill.instance, copy.refill.node, plan.target or LATEST
-        action = (
-            f"swap the data on {node} for that copy" if copy.is_built_first else f"restore {node} from the archive"
-        )
+        action = f"restore {node} from the archive"
+        if copy.is_built_first:
+            action = f"swap the data on {node} for that copy"
+        elif copy.place and copy.place.kind == "aside":
+            action = f"swap the data on {node} for the temporary server's copy"
         loss = f"; this gives up {copy.discards}" if copy.discards else ""
         yield PlannedStep("refill", name, f"{name}: {action} up to {until}{loss}")
     yield PlannedStep(
