@@ -10,7 +10,7 @@ from tuchanka.cluster.deployment.progress import Progress, Silent
 lazy from tuchanka.machines.slowness import STRETCHES, wait_for_slow_machines
 
 LIVE_VIEWS = frozenset({"mon", "metrics", "serve"})
-"""The commands that look again and again, and so wait for no slow machine."""
+"""The commands that look again and again, and so wait for no slow machine; ``serve`` has its own rule."""
 REPORTS = frozenset({"status", "alarms", "diagram", "events", "explain"})
 """The commands that wait only briefly, because they are used during an outage and can report "unknown"."""
 
