@@ -189,7 +189,7 @@ def test_the_page_is_live_behind_the_reverse_proxy_of_the_manual(tmp_path: Path)
         finally:
             proxy.terminate()
         tab.wait_for_selector("#stale")
-        last_heard = tab.text_content("#stale time")
+        last_heard = tab.text_content("#heard")
     assert last_heard in {format_clock(time.time() - age_s) for age_s in range(int(4 * HANGS_S))}
 
 
