@@ -143,7 +143,8 @@ class Watch:
                 async with asyncio.TaskGroup() as group:
                     self._looking = group.create_task(self._look())
             await asyncio.sleep(paced(REST_S))
-            has_changed = time.monotonic() - self._changed < paced(STIRRED_S)
+            is_rejoining = any(finding.code == "rejoining" for finding in self.findings.problems)
+            has_changed = is_rejoining or time.monotonic() - self._changed < paced(STIRRED_S)
             with suppress(TimeoutError):
                 async with asyncio.timeout(paced((OFTEN_S if has_changed else CALM_S) - REST_S)):
                     await self._due.wait()
