@@ -15,6 +15,7 @@ from tuchanka.migrations.servers.older_nodes import prepare_start
 from tuchanka.node.postgres import storage
 from tuchanka.node.postgres.discarded_wal import WalVanished, find_discarded, save_wal
 from tuchanka.node.postgres.identity import refuse_other_server
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster
 
 
@@ -162,6 +163,14 @@ async def _save_discarded_wal(
                         note(text)
                 steps.append(PlannedStep("save-wal", instance.name, text))
     return tuple(steps)
+
+
+async def reinitialise_standby(
+    deployment: Deployment, cluster: Cluster, instance: Instance, node: str, progress: Progress
+) -> None:
+    """Have the stack delete a standby's data, and copy it again from the primary."""
+    with progress.step("base backup", node):
+        await require_part(stack_of(cluster).reinitialise, cluster)(deployment, cluster, instance, node)
 
 
 def _require_planned_restores(request: RestoreRequest) -> None:

@@ -9,12 +9,12 @@ from tuchanka.base.errors import SwitchoverRefused
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.operate import Unfinished
-from tuchanka.cluster.contract.stack import primary_of, require_part, stack_of
-from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.contract.stack import primary_of, stack_of
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.cluster.state_store.journal import UpdateEntry
 from tuchanka.machines.base import Power
-from tuchanka.manage.operations import standby, switchover, up
+from tuchanka.manage.operations import restart as restarts
+from tuchanka.manage.operations import restore, standby, switchover, up
 from tuchanka.manage.operations import update as updates
 from tuchanka.manage.procedure.record import end_change
 from tuchanka.topology.instance import Instance
@@ -90,7 +90,7 @@ async def restart(target: Target) -> float:
     for cluster in target.clusters:
         for instance in instances(target, cluster):
             mark(target.deployment, "restart", cluster.name)
-            await stack_of(cluster).restart(target.deployment, cluster, instance, None)
+            await restarts.restart_instance(target.deployment, cluster, instance, Silent())
         unmark(target.deployment, "restart", cluster.name)
     return began
 
@@ -101,19 +101,9 @@ async def restart_rolling(target: Target) -> float:
     for cluster in target.clusters:
         for instance in instances(target, cluster):
             mark(target.deployment, "restart", cluster.name)
-            await _restart_in_turn(target.deployment, cluster, instance)
+            await restarts.restart_rolling(target.deployment, cluster, instance, Silent(), measure=False)
         unmark(target.deployment, "restart", cluster.name)
     return began
-
-
-async def _restart_in_turn(deployment: Deployment, cluster: Cluster, instance: Instance) -> None:
-    """Restart each server of an instance as a standby, and wait for a healthy cluster after each."""
-    primary = primary_of(await stack_of(cluster).read_roles(deployment, cluster, instance))
-    for node in sorted(instance.nodes, key=lambda node: node == primary):
-        if node == primary:
-            await switchover.switch_over(deployment, cluster, instance, Silent(), measure=False)
-        await stack_of(cluster).restart(deployment, cluster, instance, node)
-        await up.wait_healthy(deployment, cluster, Silent())
 
 
 async def reinitialise(target: Target) -> float:
@@ -124,8 +114,7 @@ async def reinitialise(target: Target) -> float:
             primary = primary_of(await stack_of(cluster).read_roles(target.deployment, cluster, instance))
             for node in nodes(target, cluster):
                 if node in instance.nodes and node != primary:
-                    rebuild = require_part(stack_of(cluster).reinitialise, cluster)
-                    await rebuild(target.deployment, cluster, instance, node)
+                    await restore.reinitialise_standby(target.deployment, cluster, instance, node, Silent())
     return began
 
 
