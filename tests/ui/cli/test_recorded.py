@@ -50,7 +50,7 @@ def test_what_the_nodes_showed_is_written_as_it_was_read() -> None:
     assert all(event.found.copies and event.found != NodeFacts() for event in audits)
     lines = (RECORDED / "history.jsonl").read_text().splitlines()
     assert [json.loads(to_json(event)) for event in audits] == [
-        json.loads(line) for line in lines if line.startswith('{"kind":"audited"')
+        json.loads(line) | {"power_log": False} for line in lines if line.startswith('{"kind":"audited"')
     ]
 
 
