@@ -425,5 +425,5 @@ def explain_unreadable_file(primary: str, instance: str, file: str) -> Deploymen
     """Return the error for a file that the primary's server cannot read."""
     what = f"{instance}: its server can't read {file}, so its data can't be copied"
     return DeploymentError(
-        what, where=primary, hint="move that file out of the data directory, or make postgres its owner"
+        what, where=primary, hint="make postgres the owner of that file, and repeat the command"
     )
