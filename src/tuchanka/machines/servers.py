@@ -95,6 +95,7 @@ class Server(SshNode):
     """A ``base.Node`` with a ``Login``."""
 
     def __init__(self, destination: Destination, login_s: int, route: str = "") -> None:
+        """Describe an existing server, whose SSH login may take ``login_s`` seconds; nothing connects yet."""
         super().__init__(destination)
         self.route = route
         """Where ssh connects to: it distinguishes servers of the same name."""
@@ -132,9 +133,10 @@ class Server(SshNode):
         raise self._explain_failure()
 
     async def _wait_for_keeper(self, master: Master, *, again: bool) -> bool:
-        """Say whether the login's remote script answers; on a busy server, the shell and sudo are slow to start it.
+        """Say whether a new SSH login works: whether its remote shell (the keeper) answers in time.
 
-        ``again`` means that a login has just failed; the wait is then short, unless the server is only slow.
+        On a busy server, the shell and sudo start slowly. ``again`` means that a login has just failed; the wait is
+        then short, unless the server is only slow.
         """
         if again and not await can_wait_for(self):
             return await master.end((), seconds=AGAIN_S)
@@ -142,6 +144,7 @@ class Server(SshNode):
         return bool(await await_answer(self, answer, subject="the login", timeout_s=self._login_s))
 
     def _explain_failure(self) -> MachineError:
+        """Return the error, with a hint, for the last failed SSH login."""
         return login_error(self.name, " ".join((*self.destination.ssh, self.destination.host)), self._failure)
 
     async def wait_ready(self) -> None:
@@ -152,11 +155,11 @@ class Server(SshNode):
 
     @property
     def login(self) -> str:
-        """The unique mark of the last SSH login, which its remote script has as an argument; empty if none."""
+        """The unique ID of the last successful SSH login, which its remote shell has as an argument; or empty."""
         return self._admitted.mark if self._admitted else ""
 
     def has_login(self, mark: str) -> bool:
-        """Say whether the login with this mark still lasts."""
+        """Say whether the SSH login with the ID ``mark``, an earlier value of ``login``, is still connected."""
         return self._admitted is not None and self.login == mark and self._connection.is_current(self._admitted)
 
     @asynccontextmanager
@@ -177,9 +180,9 @@ class Server(SshNode):
 
         with socket.socket() as probe:
             probe.bind((str(LOOPBACK), 0))
-            own_port = probe.getsockname()[1]
-        here = {address: str(LOOPBACK + number) for number, address in enumerate(addresses)}
-        ways = [f"-L{near}:{own_port}:{far}:{port}" for far, near in here.items()]
+            local_port = probe.getsockname()[1]
+        loopbacks = {address: str(LOOPBACK + number) for number, address in enumerate(addresses)}
+        forwardings = [f"-L{near}:{local_port}:{far}:{port}" for far, near in loopbacks.items()]
 
         async def can_reach_any() -> bool:
             for address in addresses:
@@ -187,18 +190,18 @@ class Server(SshNode):
                     return True
             return False
 
-        if not await can_reach_any() or await ask("-O", "forward", *ways):
+        if not await can_reach_any() or await ask("-O", "forward", *forwardings):
             hint = "check that the port is open, and that sshd has AllowTcpForwarding enabled"
             raise NoWay(f"can't forward a connection to {addresses[0]}:{port}", where=self.name, hint=hint)
         try:
-            yield here, own_port
+            yield loopbacks, local_port
         finally:
-            await ask("-O", "cancel", *ways)
+            await ask("-O", "cancel", *forwardings)
 
     async def execute(
         self, argv: Sequence[str], stdin: bytes, user: str | None, timeout: float
     ) -> tuple[int, bytes, bytes]:
-        """Run a command to its end; the login has its own deadline."""
+        """Log in, with a separate deadline, then run ``argv``; return its exit status, stdout and stderr."""
         await self.log_in()
         return await super().execute(argv, stdin, user, timeout)
 

@@ -32,9 +32,11 @@ class _Policy:
     reported_at: dict[str, float] = field(default_factory=dict)
 
     def has_given_up(self, subject: str, name: str) -> bool:
+        """Say whether the machine ``name`` has recently missed even the longest timeout for ``subject``."""
         return time.monotonic() - self.given_up_at.get((subject, name), -math.inf) < GIVEN_UP_S
 
     def report(self, subject: str, name: str, left_s: float) -> None:
+        """Tell the user that the machine ``name`` gets ``left_s`` more for ``subject``; at most every ``QUIET_S``."""
         if time.monotonic() - self.reported_at.get(name, -math.inf) >= QUIET_S:
             self.reported_at[name] = time.monotonic()
             self.inform(f"{name} is alive but slow: waiting up to {left_s:.0f} s more for {subject}")
@@ -47,13 +49,16 @@ _POLICY: ContextVar[_Policy] = ContextVar("policy for slow machines")
 def wait_for_slow_machines(
     stretches: Sequence[int], inform: Callable[[str], None] = lambda _: None
 ) -> Iterator[None]:
-    """Stretch missed timeouts inside the block by these factors, in turn; ``inform`` is told of the waits."""
+    """Inside the block, give a machine that is alive but has missed a timeout more time.
+
+    ``stretches`` are the factors of the timeout for each further attempt. ``inform`` gets a message about the waits.
+    """
     with _POLICY.set(_Policy(stretches, inform)):
         yield
 
 
 def sum_timeouts(timeout_s: float) -> float:
-    """Return the sum of a timeout and of all its stretched repetitions."""
+    """Return the longest total wait for a slow machine: ``timeout_s`` plus the longer timeouts of all retries."""
     return timeout_s * (1 + sum(_POLICY.get(_Policy()).stretches))
 
 

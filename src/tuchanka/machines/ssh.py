@@ -66,16 +66,19 @@ class Destination:
 
     @property
     def ssh(self) -> tuple[str, ...]:
-        """The program with its configuration."""
+        """The start of the ssh command line: with ``-F config``, unless the user's own configuration applies."""
         return ("ssh",) if self.own else ("ssh", "-F", str(self.config))
 
     @property
     def host(self) -> str:
-        """The machine on ssh's command line."""
+        """The host argument for ssh: the machine's alias, or else its name."""
         return self.alias or self.name
 
     def login_line(self, line_after: Callable[[Sequence[str]], str], *, has_terminal: bool = False) -> str:
-        """Return the line for the login shell; ``line_after`` gives the line for sh, given the way to become root."""
+        """Return the remote command line for ssh, quoted for any login shell, with a terminal if sudo needs one.
+
+        ``line_after`` builds the line for sh from the prefix that gains root, such as ``sudo -n``.
+        """
         if self.requires_tty and not has_terminal:
             return quote_for_any_shell(give_terminal(line_after(SUDO_ON_TERMINAL)))
         return quote_for_any_shell(line_after(self.become)) if self.foreign else line_after(self.become)
@@ -102,9 +105,9 @@ A command that still runs is known by its timeout(1). What one that has ended le
 
 
 def clean_line(argv: Sequence[str], become: Sequence[str], variables: Mapping[str, str] | None = None) -> str:
-    """Return the line for the user's shell on the machine that becomes ``argv``, with nothing of its environment.
+    """Return a shell line that runs ``argv`` in ``/``, with only our default environment and ``variables``.
 
-    It is run in a directory that every user may enter.
+    ``become`` is the prefix that gains root, such as ``sudo -n``. Every user may enter ``/``.
     """
     environment = [f"{name}={value}" for name, value in {**ENVIRONMENT, **(variables or {})}.items()]
     return "cd / && exec " + shlex.join([*become, "env", "--ignore-environment", *environment, *argv])
@@ -120,9 +123,11 @@ def marked_line(
     terminal: str = "",
     framed: bool = False,
 ) -> str:
-    """Return the line that runs ``argv`` with a mark; it is killed after ``seconds`` (0: never).
+    """Return a shell line that runs ``argv`` as ``user``, and kills it after ``seconds`` (0: never).
 
-    ``terminal`` is the type of the one that it has. The output of a ``framed`` command is for ``unframe``.
+    ``become`` is the prefix that gains root. ``mark`` is an ID in the command's environment, by which its processes
+    can be killed. ``terminal`` is its TERM, if any. ``framed`` delimits the output, so that ``unframe`` can strip
+    what the login shell prints.
     """
     as_user = ["setpriv", f"--reuid={user}", f"--regid={user}", "--init-groups", "--"] if user else []
     limit = ["timeout", "--signal=KILL", *(["--foreground"] if terminal else []), f"{seconds:g}"]
@@ -140,7 +145,7 @@ def marked_line(
 
 
 def read_all(descriptor: int) -> bytes:
-    """Return all that was written so far, without moving where others write."""
+    """Return the whole content of an open file, without moving the offset at which other processes write."""
     parts = []
     size = 0
     while part := os.pread(descriptor, 1 << 20, size):
@@ -179,9 +184,10 @@ class Master:
     """A connection, begun when this is made. It ends with this process, however that ends."""
 
     def __init__(self, destination: Destination, owner: str, *, spare: bool = False) -> None:
-        """Begin to connect; ``owner`` is what the marks of this process's commands begin with.
+        """Start an SSH master process; ``owner`` is the prefix of the IDs (marks) of its remote commands.
 
-        A ``spare`` connection has no keeper, so that its first session is free for a command.
+        Its first session is the keeper, a remote shell that kills abandoned commands. A ``spare`` connection has no
+        keeper, so that this session is free for a command.
         """
         self.destination = destination
         number = next(CONNECTIONS)
@@ -223,22 +229,25 @@ class Master:
             threading.Thread(target=self._give_signs_of_life, args=[os.dup(self._pipe.fileno())], daemon=True).start()
 
     def _give_signs_of_life(self, descriptor: int) -> None:
-        """Do so until ssh has ended, also while no event loop runs: a user may be reading a question."""
+        """Write keepalive newlines to ssh's stdin (``descriptor``) until the connection ends or has timed out.
+
+        This runs in a thread, because no event loop runs while the user is reading a prompt.
+        """
         with suppress(BrokenPipeError), os.fdopen(descriptor, "wb", buffering=0) as pipe:
             while not self._ended.wait(SIGN_OF_LIFE_S) and not self._has_lapsed():
                 self._last_sign = _uptime()
                 pipe.write(b"\n")
 
     def _has_lapsed(self) -> bool:
-        """Say whether this process was suspended for so long that the keeper may have ended, unnoticed by ssh."""
+        """Say whether we sent no keepalive for so long, as in a suspension, that the remote shell may have quit."""
         return _uptime() - self._last_sign > self.destination.patience_s - SIGN_OF_LIFE_S
 
     def lives(self) -> bool:
-        """Say whether it is connected, or still connecting."""
+        """Say whether the SSH master process is connected or still connecting, and has not timed out."""
         return self._process.poll() is None and not self._has_lapsed()
 
     async def ready(self) -> None:
-        """Wait until commands can go through it.
+        """Wait until the SSH master has logged in and opened its control socket; close it if that fails.
 
         Raises:
             MachineError: the machine can't be reached, or doesn't let us in.
@@ -262,7 +271,11 @@ class Master:
         )
 
     async def end(self, marks: Iterable[str], *, seconds: float) -> bool:
-        """Have the keeper kill every process with one of the marks; say whether it answered within ``seconds``."""
+        """Kill the remote processes tagged with these ``marks``; say whether that was confirmed in ``seconds``.
+
+        A mark is a command's ID in its environment. The keeper, a remote shell that lasts as long as the connection,
+        does the killing. Without marks, this only tests that the keeper answers.
+        """
         # It takes one mark after the other, and nothing has the last one.
         last = f"{self.mark}.question.{next(self._questions)}"
 
@@ -281,7 +294,7 @@ class Master:
         return answered()
 
     def close(self, why: str = "closed") -> None:
-        """End it at once, and whatever goes through it; safe to repeat. ``why`` is told where ssh said nothing."""
+        """Kill the SSH connection with its sessions, and record ssh's error, or else ``why``; safe to repeat."""
         if self._closed:
             return
         self.ran_nothing = self._process.poll() not in {None, LOST} and self._process.returncode >= 0
@@ -310,6 +323,7 @@ class Connection:
     """The way to one machine: made when it is needed, and again when it was lost."""
 
     def __init__(self, destination: Destination) -> None:
+        """Set up the state that all commands to one machine share; SSH connects only when it is first needed."""
         self.destination = destination
         # Another host may reach the same machine, and have a lab in a folder of the same name.
         place = f"{platform.node()}:{destination.socket}"
@@ -324,7 +338,7 @@ class Connection:
         self._unended: set[str] = set()  # marks of commands that no caller awaits, and that may still run
 
     def master(self) -> Master:
-        """Return the connection that is there or being made, or begin one."""
+        """Return the current SSH master connection, which may still be logging in; start a new one if it is dead."""
         with self._connecting:
             if self._master is None or not self._master.lives():
                 self.close()
@@ -332,7 +346,7 @@ class Connection:
             return self._master
 
     async def connected(self) -> Master:
-        """Return a connection that works, after the end of whatever was left running by a command of ours.
+        """Return a logged-in SSH connection, after killing the remote commands that earlier calls abandoned.
 
         Raises:
             MachineError: the machine can't be reached.
@@ -349,7 +363,9 @@ class Connection:
 
     @asynccontextmanager
     async def session(self, seconds: float) -> AsyncIterator[tuple[Master, str]]:
-        """Give a connection, and a mark for one command on it. A command that ends in an exception is killed.
+        """Reserve an SSH session; yield the connection and a unique ID (mark) with which to tag one command.
+
+        If the block raises, the remote processes with that mark are killed.
 
         Raises:
             MachineError: the machine can't be reached.
@@ -379,12 +395,15 @@ class Connection:
             self._sessions -= 1
 
     def note_refusal(self) -> None:
-        """Record that sshd has refused a session. With many commands running, a short wait is enough."""
+        """Note that sshd refused a session; on a user's server, give each command its own connection from now on.
+
+        If many commands are running, nothing changes, since a short wait is enough.
+        """
         self.crowded |= self.destination.foreign and self._sessions <= SESSIONS // 2
 
     @asynccontextmanager
     async def carrier(self, master: Master) -> AsyncIterator[Master]:
-        """Give the connection for one session: ``master``, or a spare connection if that is crowded.
+        """Yield the SSH connection for one session: ``master``, or a spare one if sshd permits too few sessions.
 
         Raises:
             MachineError: the machine can't be reached.
@@ -425,10 +444,10 @@ class Connection:
 
 @cache
 def connection(destination: Destination) -> Connection:
-    """Return this process's way to the machine."""
-    made = Connection(destination)
-    atexit.register(made.close)
-    return made
+    """Return this process's shared SSH connection to a machine, which is closed at exit."""
+    shared = Connection(destination)
+    atexit.register(shared.close)
+    return shared
 
 
 # --- A machine that takes commands and files by SSH
@@ -463,7 +482,10 @@ class SshNode(Executor):
     async def execute(
         self, argv: Sequence[str], stdin: bytes, user: str | None, timeout: float
     ) -> tuple[int, bytes, bytes]:
-        """Run a command to its end; see ``Executor``."""
+        """Run ``argv`` over SSH, as ``user`` if given, and return its exit status, stdout and stderr.
+
+        A session that sshd refuses is retried. A timeout kills the command. That and a lost connection raise.
+        """
         limit = paced(timeout)
         try:
             async with asyncio.timeout(limit), self._connection.session(timeout) as (master, mark):
@@ -487,6 +509,7 @@ class SshNode(Executor):
             raise not_ended(self.name, argv, limit) from error
 
     async def _send(self, master: Master, line: str, stdin: bytes) -> tuple[int, bytes, bytes]:
+        """Run a shell line over SSH; return its status, stdout and stderr, or raise if a spare connection dies."""
         async with self._connection.carrier(master) as carrier:
             done = await self._talk([*self._client(carrier), "-T", self.name, line], stdin)
             if done[0] == LOST and carrier is not master and not carrier.lives():
@@ -494,11 +517,13 @@ class SshNode(Executor):
             return done
 
     def _client(self, master: Master) -> list[str]:
+        """Return the start of an ssh command that can connect only through the control socket of ``master``."""
         # Without a session of its master ssh would connect by itself.
         alone = ssh_options(*PLAIN, "ControlMaster=no", "ProxyCommand=false")
         return ["ssh", "-F", str(self.destination.config), "-S", str(master.socket), *alone]
 
     async def _talk(self, argv: Sequence[str], stdin: bytes) -> tuple[int, bytes, bytes]:
+        """Run the local ssh command ``argv``, and return its status, stdout and stderr; kill it if cancelled."""
         with file_in_memory(stdin) as given, file_in_memory() as output, file_in_memory() as errors:
             process = await asyncio.create_subprocess_exec(
                 *argv, stdin=given, stdout=output, stderr=errors, env=ENVIRONMENT
@@ -512,20 +537,20 @@ class SshNode(Executor):
             return status, read_all(output), read_all(errors)
 
     async def command(self, argv: Sequence[str]) -> list[str]:
-        """Return the command of this host that runs ``argv`` on the machine, while this process lives.
+        """Return the local ssh command line that runs ``argv`` on the machine; it works while this process lives.
 
-        It has a terminal there where this process has one.
+        The remote command gets a terminal if this process has one.
         """
         master = await self._connection.connected()
         terminal = os.environ.get("TERM", "dumb") if sys.stdin.isatty() and sys.stdout.isatty() else ""
-        to, mark, framed = master.destination, f"{master.mark}.{USERS}", self._noisy and not terminal
+        destination, mark, framed = master.destination, f"{master.mark}.{USERS}", self._noisy and not terminal
         marked = partial(marked_line, argv, mark=mark, terminal=terminal, framed=framed)
-        line, mode = to.login_line(marked, has_terminal=bool(terminal)), "-t" if terminal else "-T"
+        line, mode = destination.login_line(marked, has_terminal=bool(terminal)), "-t" if terminal else "-T"
         command = [*self._client(master), mode, self.name, line]
         if self._connection.crowded:
-            own = [f"{name}={os.environ[name]}" for name in FOR_LOGIN if name in os.environ]
-            options = ssh_options(*UNATTENDED, *to.limits, "ControlPath=none")
-            command = ["env", *own, *to.ssh, *options, mode, to.host, line]
+            login_variables = [f"{name}={os.environ[name]}" for name in FOR_LOGIN if name in os.environ]
+            options = ssh_options(*UNATTENDED, *destination.limits, "ControlPath=none")
+            command = ["env", *login_variables, *destination.ssh, *options, mode, destination.host, line]
         return [sys.executable, "-IS", str(UNFRAME), mark, *command] if framed else command
 
     async def is_alive(self) -> bool:

@@ -98,6 +98,7 @@ FASTEST = "fast"
 
 
 def _absent(name: str) -> tuple[str, str]:
+    """Return the problem and the hint for an unknown provider name."""
     return f"there is no provider {name!r}", f"choose from: {', '.join((*NAMES, SERVERS))}"
 
 

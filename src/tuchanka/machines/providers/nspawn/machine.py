@@ -144,6 +144,11 @@ class NspawnMachine(LabMachine, Executor):
         has_bmc: bool = False,
         ports: Mapping[NetworkName, str] | None = None,
     ) -> None:
+        """Describe a lab's container, without starting it.
+
+        ``base`` is its image, and ``ports`` maps each network to its bridge port. ``watchdog_s`` is the timeout of
+        the emulated watchdog, or ``None`` if the machine sets that itself.
+        """
         super().__init__(lab, name, has_bmc=has_bmc)
         self.ports: Mapping[NetworkName, str] = ports or {"replication": interface(name)}
         self.base = base
@@ -286,7 +291,7 @@ class NspawnMachine(LabMachine, Executor):
             raise MachineError(what, where=self.name, hint="run 'tuchanka shut-down' and 'tuchanka up' first")
 
     async def _order(self, verb: str, **arguments: object) -> float:
-        """Send the supervisor an order that is void for a machine that is off; return its monotonic time."""
+        """Send the container's supervisor a request; return its monotonic time, or now if the machine is off."""
         answer = await ask_supervisor(self.paths, verb, **arguments)
         return float(answer["t"]) if answer else time.monotonic()
 

@@ -75,6 +75,7 @@ class NspawnProvider(LabProvider):
     """The machines of one lab."""
 
     def __init__(self, folder: Path, topology: Topology, watchdog_s: float) -> None:
+        """Set up the provider of the lab with this state ``folder``; ``watchdog_s`` is the watchdogs' timeout."""
         super().__init__(folder, topology, watchdog_s, missing)
 
     async def tidy(self) -> None:

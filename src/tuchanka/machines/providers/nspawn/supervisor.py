@@ -145,6 +145,7 @@ class Supervisor:
     """The state of one running machine."""
 
     def __init__(self, spec: SupervisorSpec) -> None:
+        """Set up the state of the process that boots and power-cycles one container, and create its watchdog."""
         self.spec, self.paths = spec, spec.paths
         self.interface, self.second_port = interface(spec.name), port_name(SECOND_PORT, spec.name)
         self.has_second_link = spec.has_second_link
@@ -323,7 +324,7 @@ class Supervisor:
         self.resetting = asyncio.create_task(self.cut_power("watchdog"))
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Answer one request."""
+        """Read one JSON request from the control socket, run the handler of its verb, and write the answer."""
         try:
             async with asyncio.timeout(5):
                 request: dict[str, Any] = json.loads(await reader.readline())
@@ -435,7 +436,7 @@ class Supervisor:
         return {"t": moment}
 
     async def do_thaw(self, _: dict[str, Any]) -> dict[str, Any]:
-        """Thaw the machine and its watchdog."""
+        """Thaw the frozen machine, its network traffic and its watchdog; answer with the monotonic time ``t``."""
         self.watchdog.resume()
         if not self.freezer.frozen():
             return {"t": time.monotonic()}

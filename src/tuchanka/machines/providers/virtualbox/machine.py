@@ -28,9 +28,9 @@ PANIC = "kernel.panic = -1\n"
 
 
 def mac(address: IPv4Address, card: int) -> str:
-    """Return the hardware address of a machine's card, 1 or 2, in VirtualBox's own range: 080027….
+    """Return the MAC address of a VM's network ``card`` (1 or 2): VirtualBox's prefix, and 23 bits of its IP.
 
-    The second's has the highest bit of the machine's part: the addresses of two labs may overlap, on networks apart.
+    Card 2 has the next higher bit set. Two labs may get the same addresses, but their networks are separate.
     """
     return f"080027{(int(address) & 0x7FFFFF) | (card - 1) << 23:06X}"
 
@@ -108,7 +108,10 @@ def group_of(lab: LabPaths) -> str:
 async def make_template(
     lab: LabPaths, image: str, disks: tuple[Path, ...], *, memory_bytes: int, adapter: str
 ) -> None:
-    """Create the VM that a lab's machines are cloned from, unless it exists; it gets the raw ``disks`` in order."""
+    """Create the VM that a lab's machines are cloned from, unless it exists; it gets the raw ``disks`` in order.
+
+    ``image`` names the template, and ``adapter`` is the lab's host-only network adapter.
+    """
     name = template_name(lab, image)
     if SNAPSHOT in taken(name):
         return
@@ -174,6 +177,7 @@ class VirtualBoxMachine(GuestMachine):
     no_stall = NO_STALL
 
     def __init__(self, lab: LabPaths, name: str, address: IPv4Address, *, image: str, limits: Limits) -> None:
+        """Describe a lab's VM, without creating it; ``image`` names the template that it is cloned from."""
         paths = lab.machine(name)
         to = Destination(name, paths.disk / "ssh_config", paths.run / "ssh")
         super().__init__(lab, name, address, limits=limits, to=to, has_bmc=False)
@@ -183,6 +187,7 @@ class VirtualBoxMachine(GuestMachine):
     # --- What VirtualBox knows
 
     async def _state(self) -> str:
+        """Return VirtualBox's ``VMState``, such as ``running``; ``poweroff`` if the VM does not exist."""
         return (await info(self.vm)).get("VMState", OFF[0])
 
     async def seed(self, files: Mapping[str, File]) -> None:
@@ -204,6 +209,7 @@ class VirtualBoxMachine(GuestMachine):
         await manage("snapshot", self.vm, "take", NEW)
 
     async def _remove(self) -> None:
+        """Unregister the VM and delete its disks, if it exists."""
         if await info(self.vm):
             await manage("unregistervm", self.vm, "--delete")
 

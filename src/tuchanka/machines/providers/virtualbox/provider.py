@@ -121,8 +121,8 @@ def attempt_version() -> str:
 
 def version_in(text: str) -> tuple[int, ...]:
     """Return the version in what ``VBoxManage --version`` writes: ``7.2.22_Debianr175245``. Pure."""
-    found = re.search(r"^(\d+)\.(\d+)\.(\d+)", text, re.MULTILINE)
-    return tuple(map(int, found.groups())) if found else ()
+    match = re.search(r"^(\d+)\.(\d+)\.(\d+)", text, re.MULTILINE)
+    return tuple(map(int, match.groups())) if match else ()
 
 
 def of_version(version: tuple[int, ...]) -> HostCheck:
@@ -182,14 +182,15 @@ class VirtualBoxProvider(LabProvider):
     """The machines of one lab, in VirtualBox's group of the lab's name."""
 
     def __init__(self, folder: Path, topology: Topology, watchdog_s: float) -> None:
+        """Set up the provider of the lab with this state ``folder``; its network refuses all injected faults."""
         super().__init__(folder, topology, watchdog_s, missing, with_loader)
         self.network = Unbreakable()
 
     def _disks(self, recipe: Recipe) -> tuple[Path, ...]:
         """Return the raw disks that machines of the image begin with, in the order of their ports."""
         image = root_of(recipe)
-        made = disk_images.boot_of(image, self.topology.limits)
-        return boot.disk_of(image), made.root, made.data
+        images = disk_images.boot_of(image, self.topology.limits)
+        return boot.disk_of(image), images.root, images.data
 
     async def make_image(self, note: Callable[[str], None]) -> None:
         """Build the images' disks, which needs root, unless they are there."""
