@@ -43,6 +43,7 @@ class AdjustmentStep(ShownStep):
     @property
     @override
     def target(self) -> str:
+        """The name of the node or cluster that the step changes."""
         return self.adjustment.where
 
 
@@ -56,7 +57,7 @@ class ManagedWork:
 
     @property
     def steps(self) -> tuple[AdjustmentStep, ...]:
-        """The adjustments as steps of ``apply``; none if it would refuse."""
+        """The planned changes to the adopted cluster, as steps to display; none if the plan has obstacles."""
         return () if self.plan.obstacles else tuple(map(AdjustmentStep, self.adjustments))
 
 
@@ -79,15 +80,17 @@ async def compare_adopted(servers: Deployment) -> tuple[Topology, Plan]:
     nodes = [
         Wanted(node.name, {}, {}, (), {}, SECRET_NAME) for cluster in topology.clusters for node in cluster.nodes
     ]
-    actual, (seen, silent) = await both(topology_now(topology), observe_machines(servers, topology, nodes))
+    actual, (observed, silent) = await both(topology_now(topology), observe_machines(servers, topology, nodes))
     drift: list[Difference] = []
     for instance in (instance for cluster in topology.clusters for instance in cluster.instances):
         running = {
-            node: shown.servers[instance.name] for node, shown in seen.items() if instance.name in shown.servers
+            node: shown.servers[instance.name] for node, shown in observed.items() if instance.name in shown.servers
         }
         drift += compare_adopted_settings(instance, running)
-    unseen = tuple(list_unseen_servers(topology, seen))
-    return actual, Plan(describe_key_drift(actual, topology), tuple(drift), {}, find_primaries(seen), silent, unseen)
+    unseen = tuple(list_unseen_servers(topology, observed))
+    return actual, Plan(
+        describe_key_drift(actual, topology), tuple(drift), {}, find_primaries(observed), silent, unseen
+    )
 
 
 def compare_adopted_settings(instance: Instance, servers: Mapping[str, Server]) -> Iterator[Difference]:
@@ -171,7 +174,11 @@ def assemble_work(topology: Topology, plan: Plan, comparison: Comparison) -> Man
 
 
 async def plan_adopted(servers: Deployment) -> ManagedWork:
-    """Compare adopted clusters with their topology, or raise if unreadable; only a managed cluster gets steps."""
+    """Compare adopted clusters with their topology, and return the drift; raise if they can't be read.
+
+    Only a cluster with ``managed = true`` gets steps. They change its timeouts and helpers (tuchanka's optional
+    additions to Pacemaker); any other differing key is an obstacle.
+    """
     topology, cluster = servers.topology, servers.topology.clusters[0]
     actual, plan = await compare_adopted(servers)
     if not can_be_changed(topology):

@@ -144,6 +144,7 @@ def _comment(text: str, first: str = "# ", later: str = "# ") -> list[str]:
 
 
 def _list(heading: str, entries: Iterable[str]) -> list[str]:
+    """Return TOML comment lines with a heading and a bullet for each entry; nothing without entries."""
     lines = [line for entry in entries for line in _comment(entry, "# - ", "#   ")]
     return ["#", f"# {heading}", *lines] if lines else []
 
@@ -168,7 +169,10 @@ def _lay_out(value: Any, path: str) -> Any:
 
 
 def with_choices_of(file: Topology, found: Sequence[Topology]) -> Topology:
-    """Merge the surveyed topologies (``found``, one per cluster) with the ``file``'s sites, homes and names."""
+    """Return what a survey has ``found`` (a topology per cluster), with the user's choices from the ``file``.
+
+    The choices are what no survey can detect, such as names, sites and each primary's home node.
+    """
     witness = next((topology.witness for topology in found if topology.witness), None)
     if witness and file.witness:
         witness = replace(file.witness, address=witness.address)
@@ -182,12 +186,19 @@ def with_choices_of(file: Topology, found: Sequence[Topology]) -> Topology:
         timezone=answered.timezone,
         overrides=of_postgres
         | {key: value for topology in reversed(found) for key, value in topology.overrides.items()},
-        clusters=tuple(_with_choices(mine, now.clusters[0]) for mine, now in zip(file.clusters, found, strict=True)),
+        clusters=tuple(
+            _with_choices(declared, surveyed.clusters[0])
+            for declared, surveyed in zip(file.clusters, found, strict=True)
+        ),
     )
 
 
 def _with_choices(mine: Cluster, now: Cluster) -> Cluster:
-    """Return the surveyed cluster ``now`` with the names, sites and homes of the file's cluster ``mine``."""
+    """Return the surveyed cluster ``now`` with the names, sites and homes of the file's cluster ``mine``.
+
+    These are the user's choices, which no survey can detect. ``found``, the record of the existing setup, keeps the
+    file's list of settings that are not understood.
+    """
     sites = {node.name: node.site for node in mine.nodes}
     facts = replace(now.found or FoundCluster(), unknown=mine.found.unknown if mine.found else ())
     chosen = {instance.resource: instance for instance in mine.instances}
@@ -201,7 +212,10 @@ def _with_choices(mine: Cluster, now: Cluster) -> Cluster:
 
 
 def _as_chosen(mine: Instance, now: Instance) -> Instance:
-    """Return the surveyed instance ``now`` with the name, home and ``accept`` of the file's instance ``mine``."""
+    """Return the surveyed instance ``now`` with the user's choices from ``mine``, the topology file's instance.
+
+    These are the name, the ``home`` node and the accepted risks; also the settings, if no server has answered.
+    """
     if not now.settings and now.found and mine.found:  # no server has answered, which is no difference
         facts = replace(now.found, sockets=mine.found.sockets, replication=mine.found.replication)
         now = replace(now, settings=mine.settings, synchronous=mine.synchronous, found=facts)

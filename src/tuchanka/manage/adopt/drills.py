@@ -30,7 +30,9 @@ select 'create database {DATABASE} owner {USER}'
 
 
 async def prepare_heartbeat(deployment: Deployment, cluster: Cluster, instance: Instance) -> None:
-    """Create what is missing, give the role a new password, and try its login. pg_hba.conf is not changed.
+    """Create the role, database and table that a failover drill's client writes to, and test its login.
+
+    The role gets a new password. pg_hba.conf is not changed.
 
     Raises:
         DeploymentError: the instance has no VIP, the names are taken, or the role can't log in.

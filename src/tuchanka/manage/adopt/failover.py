@@ -23,14 +23,17 @@ CAUSE_S, NEAR_S = 300, 30
 
 
 def last_failover(entries: Iterable[Entry], rules: Sequence[EventRule]) -> dict[str, Entry]:
-    """Return each stage of the last failover → its log entry, in order of time; empty without a promotion. Pure."""
-    marks = [
+    """Return each stage of the last failover → its log entry, in order of time; empty without a promotion. Pure.
+
+    ``rules`` are the log patterns that mark the stages, such as the token loss, the promotion and the VIP's start.
+    """
+    matches = [
         (rule, entry)
         for entry in sorted(entries, key=lambda entry: entry.t)
         for rule in rules
         if re.fullmatch(rule.program, entry.unit) and re.search(rule.message, entry.message)
     ]
-    promotions = [entry for rule, entry in marks if rule.point == PROMOTION_DONE]
+    promotions = [entry for rule, entry in matches if rule.point == PROMOTION_DONE]
     if not promotions:
         return {}
     *earlier, promotion = promotions
@@ -38,7 +41,7 @@ def last_failover(entries: Iterable[Entry], rules: Sequence[EventRule]) -> dict[
     # A node that is cut off tells of a cluster of its own.
     before = [
         (rule, entry)
-        for rule, entry in marks
+        for rule, entry in matches
         if since < entry.t <= promotion.t and (rule.of != "survivors" or entry.node == promotion.node)
     ]
     causes = {rule: entry.t for rule, entry in before if rule.point in {TOKEN_LOST, MONITOR}}
@@ -47,7 +50,7 @@ def last_failover(entries: Iterable[Entry], rules: Sequence[EventRule]) -> dict[
     for rule, entry in before:
         if entry.t >= began and (not rule.after or rule.after in stages) and rule.point != VIP_UP:
             stages.setdefault(rule.point, entry)
-    for rule, entry in marks:
+    for rule, entry in matches:
         if rule.point == VIP_UP and entry.node == promotion.node and began <= entry.t <= promotion.t + NEAR_S:
             stages.setdefault(VIP_UP, entry)
     return dict(sorted(stages.items(), key=lambda pair: pair[1].t))
@@ -62,6 +65,7 @@ async def _read_steps(node: Node, since: float, rules: Iterable[EventRule]) -> l
 
 
 async def _read_journal(node: Node, since: str, rules: Iterable[EventRule]) -> list[Entry]:
+    """Return the node's journal entries after ``since``, a time for journalctl, that match the rules' messages."""
     wanted = join_messages(rules)
     options = ["--output=json", "--output-fields=SYSLOG_IDENTIFIER,MESSAGE", f"--since={since}"]
     # By standard input, or sudo would write the very words into the journal.

@@ -82,6 +82,7 @@ async def survey(names: Sequence[str], config: str | None) -> Adoption:
 
 
 async def _survey_again(topology: Topology, cluster: Cluster) -> Adoption:
+    """Read an adopted cluster anew: from the copied files that it was adopted from, if any, or else over SSH."""
     if cluster.found and cluster.found.files:
         return await survey_files([Path(topology.source).parent / expand_home(name) for name in cluster.found.files])
     return await survey([topology.ssh.hosts.get(node.name, node.name) for node in cluster.nodes], topology.ssh.config)

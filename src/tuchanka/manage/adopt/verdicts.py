@@ -25,17 +25,21 @@ def find_doubts(topology: Topology) -> Iterator[Problem]:
 
 
 def restrict_sheet(sheet: TimingSheet, topology: Topology) -> TimingSheet:
-    """Return the timing sheet without the predictions that depend on unknown facts of an adopted cluster."""
+    """Return the predicted failover times (``sheet``) without those that an adopted cluster leaves uncertain.
+
+    ``found`` is what ``adopt`` has recorded of the existing setup. ``stock`` are the predictions for Pacemaker
+    without tuchanka's additions. A topology that is not adopted keeps its sheet.
+    """
     if not topology.adopted:
         return sheet
     clusters = [topology.cluster(name) for name in sheet.clusters]
     tables = [cluster.found for cluster in clusters if cluster.found]
     instances = [instance for cluster in clusters for instance in cluster.instances]
-    unknown = tuple(entry for found in tables for entry in found.unknown)
+    unknown = tuple(entry for table in tables for entry in table.unknown)
     restarts = all(instance.found.restarts_in_place for instance in instances if instance.found)
     without_vip = [instance.name for instance in instances if instance.primary_vip == NO_VIP]
 
-    no_failover = {**sheet.no_failover, **{node: why for found in tables for node, why in found.no_failover.items()}}
+    no_failover = {**sheet.no_failover, **{node: why for table in tables for node, why in table.no_failover.items()}}
     is_blank = bool(unknown) or all(node in no_failover for instance in instances for node in instance.nodes)
 
     def restrict(predictions: Mapping[str, Prediction]) -> dict[str, Prediction]:
