@@ -99,7 +99,7 @@ class Step(ShownStep):
         return ()
 
     def list_subjects(self) -> Collection[tuple[str, str]]:
-        """Return the machine or cluster, and the subject, of each difference that the step removes."""
+        """Return (machine or cluster, path or key) for all that the step changes; by default, for its files."""
         return [(self.target, path) for path in self.written_paths]
 
     def list_log_entries(self) -> Sequence[str]:
@@ -122,9 +122,10 @@ class Step(ShownStep):
         """Hook for steps that create data: refuse a directory that is not empty. The default does nothing."""
 
     async def rehearse(self, context: Context) -> None:
-        """Hook: refuse the change if the step is known to fail, and change nothing. The default does nothing.
+        """Hook for a dry run before any change: raise if the step is known to fail. The default does nothing.
 
-        If the work ``is_rehearsed_late``, this is not called, and ``take`` has to make the checks that it needs.
+        If steps depend on earlier steps (``is_rehearsed_late``), this is not called, and ``take`` has to make its
+        checks.
         """
 
     async def prepare(self, context: Context) -> None:
@@ -132,10 +133,10 @@ class Step(ShownStep):
 
     @abstractmethod
     async def take(self, context: Context) -> None:
-        """Take the step. It must be safe to repeat, since ``apply`` may be killed at any moment."""
+        """Carry out the step's change on the machines. It must be safe to repeat, since ``apply`` may be killed."""
 
     def list_tasks(self, context: Context) -> Sequence[Task]:
-        """Return the tasks by which the procedure of ``apply`` takes the step."""
+        """Return the resumable tasks that carry out the step. The default is one task, which calls ``take``."""
         return [Task(self.name, partial(self.take, context), self.holds, is_measured=self.is_measured)]
 
 
@@ -218,7 +219,7 @@ class Work:
 
     @property
     def is_rehearsed_late(self) -> bool:
-        """Whether steps depend on earlier steps, so that each can be rehearsed only in its turn."""
+        """Whether steps depend on earlier steps, so that each step's dry run must wait until its turn."""
         return any(step.enables_later_steps for step in self.steps)
 
 
@@ -238,9 +239,9 @@ class Context:
         return self.transition.deployment
 
     def list_serving_clusters(self) -> list[Cluster]:
-        """Return the clusters that serve during the change, as the desired topology has them."""
+        """Return the changed clusters that must stay healthy during the change, as the desired topology has them."""
         return [self.deployment.topology.cluster(name) for name in self.work.serving]
 
     def exists(self, machine: str) -> bool:
-        """Say whether a machine exists before the change: a server does, but a lab's new machine does not."""
+        """Say whether a machine exists before the change: a user's server does, but a lab's new machine does not."""
         return not self.deployment.topology.environment.owns_machines or machine not in self.plan.bare

@@ -31,6 +31,7 @@ class ChangeFiles(FileStep, MachineStep):
 
     @override
     async def take(self, context: Context) -> None:
+        """Write the step's files on the machine, and run the commands that activate them, such as a reload."""
         topology, machine = context.deployment.topology, context.deployment.machine(self.machine)
         with context.progress.step("write", self.machine):
             await write_files(machine, topology, self.paths)
@@ -45,6 +46,7 @@ class ChangeServices(ChangeFiles):
 
     @override
     async def take(self, context: Context) -> None:
+        """Install, reconfigure or stop the machine's optional services, such as a proxy, and activate the files."""
         deployment, earlier = context.deployment, [*context.transition.earlier.values()]
         with context.progress.step("equip", self.machine):
             await machines.change_services(deployment, earlier, self.machine, self.paths)
@@ -60,19 +62,23 @@ class ChangeSharedConfiguration(ClusterStep):
 
     @override
     def summarize(self, topology: Topology) -> str:
+        """Return the step's text in the plan, which names the cluster's CIB or DCS."""
         return f"change the {configuration_of(topology.cluster(self.cluster)).shared_name}"
 
     @override
     def list_subjects(self) -> Collection[tuple[str, str]]:
+        """Return (cluster, key) for each key of the CIB or DCS that the step changes."""
         return [(self.cluster, key) for key in self.keys]
 
     @override
     async def rehearse(self, context: Context) -> None:
+        """Raise if writing the step's keys to the CIB or DCS would do more than planned; change nothing."""
         cluster = context.deployment.topology.cluster(self.cluster)
         await configuration_of(cluster).try_shared(context.deployment, cluster, self.keys)
 
     @override
     async def take(self, context: Context) -> None:
+        """Set the step's keys in the CIB or DCS; new fencing devices are tested first."""
         deployment, cluster = context.deployment, context.deployment.topology.cluster(self.cluster)
         with context.progress.step("share", self.cluster):
             if context.work.is_rehearsed_late:
@@ -90,6 +96,7 @@ class ReloadStack(FileStep, ClusterStep):
 
     @override
     async def take(self, context: Context) -> None:
+        """Write files such as corosync.conf on all nodes, reload them at once, then activate each node in turn."""
         deployment, topology, stable = context.deployment, context.deployment.topology, context.transition.stable
         cluster = stable.topology.cluster(self.cluster)
         stack, nodes = stack_of(cluster), deployment.nodes(cluster)
@@ -114,10 +121,12 @@ class ReloadReachableNodes(ReloadStack):
 
     @override
     def list_subjects(self) -> Collection[tuple[str, str]]:
+        """Return (node, path) for each file that the step writes."""
         return [(node, path) for node in self.nodes for path in self.paths]
 
     @override
     async def take(self, context: Context) -> None:
+        """Write files such as corosync.conf on the reachable nodes, and reload them where the stack may run."""
         deployment, topology = context.deployment, context.deployment.topology
         cluster = topology.cluster(self.cluster)
         with context.progress.step("reload", self.cluster):
@@ -140,14 +149,17 @@ class RestartStack(FileStep, ClusterStep):
 
     @override
     def list_vacated_nodes(self, instance: str) -> Collection[str]:
+        """Return the nodes from which the step moves any instance's primary: all that it restarts."""
         return self.nodes
 
     @override
     def predict_downtime(self, plan: Plan, cluster: Cluster) -> Downtime:
+        """Return why writes will be interrupted: Pacemaker or Patroni restarts on the nodes in turn."""
         return Downtime.STACK_RESTART
 
     @override
     async def rehearse(self, context: Context) -> None:
+        """Raise if any node could not leave the cluster for its restart; change nothing."""
         stable = context.transition.stable
         cluster = stable.topology.cluster(self.cluster)
         for node in cluster.nodes:
@@ -182,10 +194,12 @@ class RunServiceSql(ClusterStep):
 
     @override
     def uses_extensions_of(self, instance: str) -> bool:
+        """Say whether this instance's extensions must be checked first: only if the step runs its SQL there."""
         return instance == self.instance
 
     @override
     async def take(self, context: Context) -> None:
+        """Run on the instance's primary the SQL that new or changed optional services, such as proxies, need."""
         deployment, stable = context.deployment, context.transition.stable
         cluster = stable.topology.cluster(self.cluster)
         instance, applied = cluster.instance(self.instance), context.transition.applied.topology
@@ -198,7 +212,10 @@ class RunServiceSql(ClusterStep):
 
 
 def find_new_sql(desired: Topology, applied: Topology, instance: str, passwords: Mapping[str, str]) -> list[Sql]:
-    """Return the SQL that the services need in an instance, and did not need before the change. Pure."""
+    """Return the SQL that optional services, such as proxies, need in an instance only after the change. Pure.
+
+    ``passwords`` are those of the services' roles.
+    """
     new, old = (topology.cluster_with_instance(instance).instance(instance) for topology in (desired, applied))
     needed = (*registry.sql(desired, new, passwords), Sql("postgres", render_removal(old, new)))
     done = registry.sql(applied, old, defaultdict(str, passwords))  # a removed service has no password any more

@@ -40,6 +40,7 @@ class CertifyNewAddress(MachineStep):
 
     @override
     async def take(self, context: Context) -> None:
+        """Issue and install certificates for the machine's new address; restart its backup server, if it has one."""
         deployment = context.deployment
         with context.progress.step("certificate", self.machine):
             forget_certificates(deployment.folder, [self.machine])
@@ -56,6 +57,10 @@ class MoveWitnessVote(FileStep, ClusterStep):
 
     @override
     async def take(self, context: Context) -> None:
+        """Give the cluster's tie-breaking vote to the new witness, and wait until the cluster is healthy.
+
+        A witness that was already a machine of the deployment first gets its packages, secrets and files.
+        """
         deployment, topology = context.deployment, context.deployment.topology
         cluster = topology.cluster(self.cluster)
         assert topology.witness  # noqa: S101 - the step is planned only with a witness
@@ -82,6 +87,7 @@ class DismissWitness(MachineStep):
 
     @override
     async def take(self, context: Context) -> None:
+        """Remove the clusters' quorum state from the former witness, unless it is unreachable or was never set up."""
         former = next(
             deployment
             for deployment in context.transition.earlier.values()
@@ -145,6 +151,7 @@ class AbandonArchive(MachineStep):
 
     @override
     async def take(self, context: Context) -> None:
+        """Record the new repository host as the archive's location without any backups; move a partial copy aside."""
         deployment = context.deployment
         with context.progress.step("archive", self.machine):
             # pgBackRest can neither use nor begin an archive that has only some of its files.
@@ -162,6 +169,7 @@ class ResumeArchiving(ClusterStep):
 
     @override
     async def take(self, context: Context) -> None:
+        """Start the new repository host's server, take a full backup if there is none, and push the waiting WAL."""
         deployment, cluster = context.deployment, context.deployment.topology.cluster(self.cluster)
         instance, host = cluster.instance(self.instance), _open_repository(deployment).machine
         with context.progress.step("archive", instance.name) as note:
@@ -180,6 +188,7 @@ class ResumeArchiving(ClusterStep):
 
 
 async def _write_secrets(deployment: Deployment, machine: str) -> None:
+    """Write all of a machine's secret files, such as its certificates and keys."""
     secrets = all_secrets(deployment, machine)
     await write_files(deployment.machine(machine), deployment.topology, secrets, secrets)
 
@@ -193,7 +202,7 @@ def _open_repository(deployment: Deployment) -> mirror.Folder:
 
 
 def _name_copy_note(deployment: Deployment) -> str:
-    """Return the name of the note that says how far the archive has been copied to its new place."""
+    """Return the key under which ``apply`` records its progress in copying the archive to the new location."""
     return locate_repository(deployment.topology).replace("/", ":")
 
 

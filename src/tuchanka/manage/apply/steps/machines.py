@@ -33,6 +33,7 @@ class InstallMachines(Step):
     @property
     @override
     def target(self) -> str:
+        """The name of the deployment, under which the plan lists this step."""
         return self.deployment
 
     @override
@@ -41,6 +42,7 @@ class InstallMachines(Step):
 
     @override
     async def prepare(self, context: Context) -> None:
+        """Install the machines ahead of all other steps, before downtime is measured."""
         await self.take(context)
 
     @override
@@ -50,6 +52,11 @@ class InstallMachines(Step):
 
     @override
     async def take(self, context: Context) -> None:
+        """Install packages, files and secrets on the step's machines, and record their progress.
+
+        A node that was lost during an unfinished change gets the configuration that ``work.rebuilds`` has chosen. A
+        node of a former standalone server's instance also gets postgres's libpq files from the primary.
+        """
         deployment, topology, work = context.deployment, context.deployment.topology, context.work
         rejoining = {step.machine: step.cluster for step in select_steps(work.steps, RejoinMachine)}
         rebuilt_nodes = [name for name in rejoining if work.is_partial and topology.is_node(name)]
@@ -75,6 +82,7 @@ class RejoinMachine(MachineStep):
 
     @override
     def list_new_copies(self, topology: Topology) -> Sequence[Copy]:
+        """Return (instance, node) for each instance on the rejoining machine, which may need a base backup."""
         return [(instance, self.machine) for instance in instances_on(topology, self.machine)]
 
     @override
@@ -112,6 +120,10 @@ class RetireMachine(MachineStep):
 
     @override
     async def take(self, context: Context) -> None:
+        """Uninstall a machine that the topology no longer has, if it is reachable, and record its removal.
+
+        Its data is kept. A lab's machine is shut down.
+        """
         text, deployment = context.transition.find_last_with(self.machine)
         topology, name = deployment.topology, self.machine
         if not deployment.made(name):
@@ -139,6 +151,7 @@ class UpdateReplica(MachineStep):
 
     @override
     async def take(self, context: Context) -> None:
+        """Install or update the replica's machine, and wait for any new copy of the data."""
         await update_replicas(context.deployment, [self.machine], context.progress)
 
 

@@ -44,6 +44,7 @@ class ReplacementStep(Step):
     @property
     @override
     def target(self) -> str:
+        """The name of the cluster whose node is replaced."""
         return self.replacement.cluster
 
     @property
@@ -58,6 +59,7 @@ class NewNodeStep(ReplacementStep):
     @property
     @override
     def target(self) -> str:
+        """The name of the new node, which this step of a node's replacement changes."""
         return self.replacement.new
 
 
@@ -68,15 +70,19 @@ class StartStoppedNodes(ReplacementStep):
 
     @override
     async def take(self, context: Context) -> None:
+        """Before a node's replacement is retried, start its cluster's reachable nodes, except the new node.
+
+        Nothing is done once the new node has taken over the old node's vote.
+        """
         replacer, applied = Replacer(context.transition, self.replacement), context.transition.applied
         if replacer.has_exchanged_voters:
             return
         cluster = applied.topology.cluster(self.replacement.cluster)
         reachable = await replacer.list_reachable([node.name for node in cluster.nodes])
-        away = [
+        excluded = [
             node.name for node in cluster.nodes if node.name not in reachable or node.name == self.replacement.new
         ]
-        await replacer.succession.revive(applied, cluster, away, context.progress)
+        await replacer.succession.revive(applied, cluster, excluded, context.progress)
 
 
 class GrantAccess(NewNodeStep):
@@ -86,6 +92,10 @@ class GrantAccess(NewNodeStep):
 
     @override
     async def take(self, context: Context) -> None:
+        """Admit the replacing node beside the old node: in firewalls, pg_hba.conf, the CIB or DCS, and other hosts.
+
+        The fencing devices are tested first. ``joint`` is the deployment with both nodes.
+        """
         replacer, deployment = Replacer(context.transition, self.replacement), context.deployment
         with context.progress.step("admit", self.replacement.new):
             await machines.ask_devices(deployment, replacer.cluster, context.progress)
@@ -106,10 +116,12 @@ class CopyToNewNode(NewNodeStep):
 
     @override
     def list_new_copies(self, topology: Topology) -> Sequence[Copy]:
+        """Return (instance, node) for each base backup that the replacing node gets."""
         return [(instance, self.replacement.new) for instance in instances_on(topology, self.replacement.new)]
 
     @override
     async def take(self, context: Context) -> None:
+        """Give the replacing node each instance's dependencies, TLS trust, and a base backup from the primary."""
         replacer, deployment = Replacer(context.transition, self.replacement), context.deployment
         for instance, node in self.list_new_copies(deployment.topology):
             await machines.install_dependencies(deployment, instance, node, context.progress)
@@ -125,6 +137,7 @@ class StartStreaming(NewNodeStep):
 
     @override
     async def take(self, context: Context) -> None:
+        """Start the replacing node's copies as standbys of the current primaries, where the stack needs that now."""
         replacer, node = Replacer(context.transition, self.replacement), self.replacement.new
         with context.progress.step("stream", node) as note:
             for instance in instances_on(replacer.joint.topology, node):
@@ -140,10 +153,15 @@ class MovePrimaries(ReplacementStep):
 
     @override
     def list_vacated_nodes(self, instance: str) -> Collection[str]:
+        """Return the nodes from which the step moves any instance's primary: those that are being replaced."""
         return self.replacement.old
 
     @override
     async def take(self, context: Context) -> None:
+        """Switch over each primary on the node that is being replaced, once its logical slots can follow.
+
+        An instance with automatic failback is skipped, and so are all once the new node has the old node's vote.
+        """
         replacer, progress = Replacer(context.transition, self.replacement), context.progress
         for instance in replacer.cluster.instances:
             if instance.failback == "automatic" or replacer.has_exchanged_voters:
@@ -164,6 +182,7 @@ class StopOldNode(ReplacementStep):
 
     @override
     def predict_downtime(self, plan: Plan, cluster: Cluster) -> Downtime | None:
+        """Predict a switchover if the replaced node may have a primary; otherwise ``None``, for no downtime."""
         # The plan does not observe the old node, so a primary that it lacks may be there.
         return None if plan.has_all_primaries(cluster) else Downtime.SWITCHOVER
 
@@ -192,6 +211,7 @@ class ExchangeVoters(NewNodeStep):
 
     @override
     def list_pauses(self, cluster: Cluster) -> Iterable[str]:
+        """Describe the interruptions of writes, other than a switchover, that the node's replacement causes."""
         return list_pauses(cluster, self.replacement.new)
 
     @override
@@ -220,6 +240,7 @@ class AdmitCandidate(NewNodeStep):
 
     @override
     async def take(self, context: Context) -> None:
+        """Make the replacing node a failover candidate, update the CIB or DCS, and bring the cluster up."""
         replacer, deployment = Replacer(context.transition, self.replacement), context.deployment
         cluster, new, old = replacer.cluster, self.replacement.new, self.replacement.old
         await replacer.succession.admit_candidate(deployment, cluster, new, old, context.progress)
@@ -236,6 +257,11 @@ class Replacer:
     """
 
     def __init__(self, transition: Transition, replacement: Replacement) -> None:
+        """Derive what the steps of a node's replacement share.
+
+        ``desired`` is the deployment with the new node instead of the old node, and ``joint`` has both.
+        ``succession`` has the stack's own operations for the replacement.
+        """
         self.transition, self.replacement, self.desired = transition, replacement, transition.deployment
         joint_topology = join_topologies(replacement, self.desired.topology, transition.topologies)
         self.joint = with_topology(self.desired, joint_topology)
@@ -268,7 +294,10 @@ class Replacer:
         return await find_primary_node(deployment, deployment.topology.cluster(self.cluster.name), instance)
 
     async def view_candidates(self, old_node: str) -> Deployment:
-        """Return the deployment for a switchover: with both nodes if the new node is online, else with the old."""
+        """Return the deployment within which to switch over from ``old_node``, the node that is being replaced.
+
+        It includes the new node only if that is online, and so can be promoted.
+        """
         state = await stack_of(self.cluster).observe(self.desired, self.cluster)
         return self.joint if state.node(self.replacement.new).online else self.transition.find_last_with(old_node)[1]
 
@@ -286,7 +315,11 @@ class Replacer:
         await self._reload_servers(name)
 
     async def write_changed_files(self, deployment: Deployment, name: str) -> None:
-        """Write a machine's files that name nodes, and activate all of them except the list of voters."""
+        """Write and activate the files that a node's replacement changes on the machine ``name``.
+
+        The quorum's member list is not activated. It is not even written if ``deployment`` is the interim (``joint``)
+        one, which has both the old and the new node.
+        """
         wanted = render_wanted(name, self.desired.topology, self.transition.topologies, {})
         impacts = {path: impact for path, impact in wanted.usages.items() if wanted.is_asked(path)}
         if deployment is self.joint:
@@ -298,6 +331,7 @@ class Replacer:
             await activate_files(deployment.machine(name), deployment.topology, local_paths)
 
     async def _reload_servers(self, name: str) -> None:
+        """Reload the configuration of each PostgreSQL server that runs on the machine ``name``."""
         machine = self.joint.machine(name)
         for instance in instances_on(self.joint.topology, name):
             if await pg_ctl.port(machine, instance.paths) is not None:
