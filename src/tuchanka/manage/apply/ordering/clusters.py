@@ -45,7 +45,11 @@ from tuchanka.topology.types import Cluster, Topology
 
 
 def plan_existing_clusters(change: TopologyChange, files: Files) -> Iterator[Step]:
-    """Yield the steps of each cluster that is not new, one cluster after the other."""
+    """Yield the steps of each cluster that is not new, one cluster after the other.
+
+    A cluster's steps form three parts: each node's ``files`` and servers (``nodes``), the files that all nodes reload
+    together (``quorum``), and the CIB or DCS (``shared``). A pair is a two-node synchronous instance.
+    """
     for cluster in change.desired.clusters:
         if cluster.name in change.plan.new:
             continue
@@ -70,7 +74,11 @@ def plan_existing_clusters(change: TopologyChange, files: Files) -> Iterator[Ste
 
 
 def order_parts(change: TopologyChange, cluster: Cluster) -> Sequence[Part]:
-    """Return the safe order for a cluster's ``nodes``, ``quorum`` files and ``shared`` CIB or DCS, or refuse."""
+    """Return the safe order of the three parts of a cluster's change, or raise if there is none.
+
+    ``nodes`` are each node's files and servers, ``quorum`` the files that all nodes reload together, such as
+    corosync.conf, and ``shared`` the CIB or DCS.
+    """
     order = PARTS
     if cluster in change.running_clusters:
         order = configuration_of(cluster).order_parts(
@@ -86,7 +94,11 @@ def order_parts(change: TopologyChange, cluster: Cluster) -> Sequence[Part]:
 
 
 def _order_member_changes(cluster: Cluster, reshape: Reshape, parts: Mapping[Part, list[Step]]) -> Iterator[Step]:
-    """Yield the steps of a cluster's parts, and among them those that add and remove its nodes and copies."""
+    """Yield a cluster's steps in a safe order, with those that add or remove the members in ``reshape``.
+
+    ``parts`` has the other steps: for each node (``nodes``), the joint reload (``quorum``), and the CIB or DCS
+    (``shared``). A restart among them is refused.
+    """
     if any(isinstance(step, RestartServer | RestartStack) for step in parts["nodes"]):
         what = "a setting requires a restart, and the cluster's members change too"
         hint = "change the setting with a separate apply"
@@ -157,6 +169,7 @@ def _plan_instance(change: TopologyChange, cluster: Cluster, instance: Instance)
 
 
 def _needs_restart(differences: Iterable[Difference]) -> bool:
+    """Say whether correcting any of the differences takes a restart of PostgreSQL."""
     return any(difference.consequence == "restart" for difference in differences)
 
 
@@ -175,7 +188,10 @@ def _must_primary_go_first(instance: Instance, differences: Sequence[Difference]
 
 
 def plan_service_sql(change: TopologyChange, cluster: str, *, since: Topology) -> Iterator[Step]:
-    """Yield a step for each existing instance in which the services need other SQL than in the topology ``since``."""
+    """Yield a step for each existing instance whose optional services, such as proxies, need new SQL.
+
+    The SQL is new if the earlier topology ``since`` did not need it.
+    """
     for instance in change.stable.cluster(cluster).instances:
         if find_new_sql(change.desired, since, instance.name, defaultdict(str)):
             yield RunServiceSql(cluster, instance.name)
@@ -189,9 +205,10 @@ def _plan_stack_reload(cluster: Cluster, files: Files) -> Iterator[Step]:
 
 
 def _plan_stack_keys(change: TopologyChange, cluster: Cluster, *, of_pairs: bool | None = None) -> Iterator[Step]:
-    """Yield the step for those keys of the CIB or DCS that are no settings of an instance.
+    """Yield the step that changes the keys of the CIB or DCS, other than PostgreSQL settings, if any differ.
 
-    Unless ``of_pairs`` is ``None``, the step has only the keys that need a pair's files, or only the others.
+    ``of_pairs`` selects only the keys that need the files of a two-node synchronous pair (true), or only the others
+    (false); ``None`` selects all.
     """
     find_impact = configuration_of(cluster).find_key_impact
     keys = (difference for difference in change.taken if not difference.instance)
@@ -214,11 +231,12 @@ def plan_longer_leases(change: TopologyChange) -> Iterator[Step]:
 
 
 def _needs_longer_lease(change: TopologyChange, cluster: Cluster) -> bool:
-    """Say whether the nodes' new files have a watchdog margin that only fits into the new, longer lease."""
+    """Say whether Patroni's leader lease must grow before the nodes get their settings for slower watchdogs."""
     return cluster.traits.sets_watchdog and _gets_slower_watchdogs(change, cluster)
 
 
 def _gets_slower_watchdogs(change: TopologyChange, cluster: Cluster) -> bool:
+    """Say whether the change allows the cluster's watchdogs more time for a reset than an earlier topology did."""
     return any(old.reset_factor < cluster.reset_factor for old in list_cluster_versions(cluster.name, change.earlier))
 
 

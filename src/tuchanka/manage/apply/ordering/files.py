@@ -27,7 +27,9 @@ SERVICE_KEYS = frozenset({"members", "services", "proxy", "machine", "repository
 
 
 def select_files(change: TopologyChange) -> Files:
-    """Return machine → path → impact of the files to write, except for PostgreSQL's and ``UpdatePrograms``'s.
+    """Return machine → path → how to activate it, for the files that the change has to write.
+
+    Other steps write PostgreSQL's configuration, and the version updates that one machine can take alone.
 
     Raises:
         DeploymentError: a machine is unreachable, or nothing can activate one of its files.
@@ -69,7 +71,11 @@ def _select_asked_files(change: TopologyChange, machine: str) -> dict[str, Chang
 
 
 def _can_activate(change: TopologyChange, impact: ChangeImpact) -> bool:
-    """Say whether a file has a command that activates it, or comes with a change of voters or services that does."""
+    """Say whether ``apply`` can make a changed file, described by its ``impact``, take effect.
+
+    It can if the file has an activation command, or if the change also alters what the file configures: the quorum's
+    members, or an optional service such as a proxy.
+    """
     earlier, desired = change.earlier, change.desired
     if impact.activation is not None:
         return True
@@ -83,9 +89,10 @@ def _can_activate(change: TopologyChange, impact: ChangeImpact) -> bool:
 
 
 def find_outdated_paths(plan: Plan, taken: Iterable[Difference]) -> dict[str, tuple[str, ...]]:
-    """Return machine → the outdated files that neither the topology changes nor a migration or PostgreSQL reads.
+    """Return machine → the files to rewrite only because another version of tuchanka has written them.
 
-    The files that an interrupted update has not activated are included.
+    ``taken`` are the differences that ``apply`` corrects. Files that an interrupted update has not activated are
+    included. PostgreSQL's files, and those that the topology or a migration changes, are not.
     """
     outdated = {machine: [*paths] for machine, paths in plan.unfinished.items()}
     for difference in taken:
@@ -99,7 +106,7 @@ def find_outdated_paths(plan: Plan, taken: Iterable[Difference]) -> dict[str, tu
 
 
 def find_outdated_files(change: TopologyChange) -> Files:
-    """Return the outdated files that the change replaces by those of this version of tuchanka."""
+    """Return machine → path → how to activate it, for the files that are updated to this version of tuchanka."""
     return {
         machine: {path: _find_update_impact(change.desired, machine, path) for path in paths}
         for machine, paths in find_outdated_paths(change.plan, change.taken).items()
@@ -107,9 +114,10 @@ def find_outdated_files(change: TopologyChange) -> Files:
 
 
 def _find_update_impact(topology: Topology, machine: str, path: str) -> ChangeImpact:
-    """Return how a newer version of the file is activated.
+    """Return how to activate a file that is updated to this version of tuchanka.
 
-    A file that a running stack has read needs the node's absence; a unit's drop-in is for the next start.
+    A file that the running stack has read is written while its node is out of the cluster (``while_away``). A systemd
+    drop-in only needs a daemon-reload, and applies from the next start.
     """
     impact = find_impact(topology, machine, path)
     if impact.activation is None and impact.consequence == "stack":
@@ -119,12 +127,16 @@ def _find_update_impact(topology: Topology, machine: str, path: str) -> ChangeIm
 
 
 def is_written_alone(impact: ChangeImpact) -> bool:
-    """Say whether a file can be changed on one serving machine, without a joint reload or leaving the cluster."""
+    """Say whether a file can change on one running machine: no reload on all nodes, no exit from the cluster."""
     return not (impact.together or impact.while_away)
 
 
 def plan_write(machine: str, impacts: Mapping[str, ChangeImpact]) -> Iterator[Step]:
-    """Yield the step, if any, that writes the files which need no joint reload and no absence from the cluster."""
+    """Yield the step, if any, that writes those of the files (path → impact) that one machine can change alone.
+
+    The others need a reload on all nodes, or the node out of its cluster. Proxy files, and files without an
+    activation command, get the step that also installs and restarts optional services.
+    """
     paths = tuple(path for path, impact in impacts.items() if is_written_alone(impact))
     if any(impacts[path].activation is None or path.startswith(PROXY_PATHS) for path in paths):
         yield ChangeServices(machine, paths)

@@ -49,7 +49,10 @@ def add_host_moves(change: TopologyChange, steps: Sequence[Step]) -> list[Step]:
 
 
 def _plan_votes(change: TopologyChange, reloads: Sequence[ReloadStack]) -> Iterator[Step]:
-    """Yield the steps that give a moved witness its votes; they write the files of the ``reloads`` instead."""
+    """Yield a step for each running cluster that gives its vote to the witness's new machine, if that moves.
+
+    These steps replace the ``reloads`` of files such as corosync.conf, and write those files themselves.
+    """
     if not host_moves.is_witness_moved(change.earlier, change.desired):
         return
     for cluster in change.running_clusters:
@@ -59,7 +62,10 @@ def _plan_votes(change: TopologyChange, reloads: Sequence[ReloadStack]) -> Itera
 
 
 def _plan_early_files(change: TopologyChange, steps: Sequence[ChangeFiles]) -> Iterator[Step]:
-    """Yield the steps for those of the files that need not wait for the archive's copy."""
+    """Yield the file-writing steps, reduced to the files that can be written before the archive has moved.
+
+    A former witness's quorum files are left out, too.
+    """
     for step in steps:
         skipped = _list_late_paths(change, step) | _list_former_witness_paths(change, step.machine)
         if paths := tuple(path for path in step.paths if path not in skipped):
@@ -67,7 +73,11 @@ def _plan_early_files(change: TopologyChange, steps: Sequence[ChangeFiles]) -> I
 
 
 def _select_remaining_steps(change: TopologyChange, steps: Sequence[Step]) -> Iterator[Step]:
-    """Yield the ordinary steps that follow the archive's copy; a step that writes files keeps only its late files."""
+    """Yield those of the steps that come after the archive's copy in a move of the witness or the archive.
+
+    Steps that ``add_host_moves`` places elsewhere are dropped. A step that writes files keeps only those that may
+    name the new repository host.
+    """
     placed: tuple[type[Step], ...] = (InstallMachines, *UPDATES, RetireMachine)
     if host_moves.is_witness_moved(change.earlier, change.desired):
         placed += (ReloadStack,)

@@ -66,7 +66,10 @@ def decide_steps(
 
 
 def order_steps(change: TopologyChange, files: Files) -> Iterator[Step]:
-    """Yield the steps of an ordinary change, in their order."""
+    """Yield in order the steps of a change that is no node replacement, credential renewal or rejoin.
+
+    ``files`` maps machine → path → how to activate it, for the files to write.
+    """
     yield from clusters.plan_longer_leases(change)
 
     yield from updates.plan_prerequisites(change)
@@ -110,7 +113,7 @@ def order_replacement(change: TopologyChange, replacement: Replacement) -> Itera
 
 
 def order_lone_update(change: TopologyChange) -> Iterator[Step]:
-    """Yield the updates that need no downtime, which are all that a pair without its standby can get."""
+    """Yield the version updates without downtime, for a synchronous primary that runs without its only standby."""
     yield from updates.plan_prerequisites(change)
     yield from updates.plan_proxy_rule_updates(change)
     yield from updates.plan_program_updates(change)
@@ -141,7 +144,11 @@ def _decide_pause(change: TopologyChange, paused: Sequence[Cluster], *, take_ove
 
 
 def _decide_ordinary_change(change: TopologyChange, *, take_over: bool) -> Work:
-    """Return the work that removes the differences, manual ones with ``take_over``; a lone primary only updates."""
+    """Return the steps that correct the plan's differences; ``take_over`` also overwrites manual changes.
+
+    While a synchronous primary runs without its only standby (``alone``), and neither a key changes nor a machine is
+    new, only the updates without downtime are returned.
+    """
     plan = change.plan
     change = _take_differences(change, take_over=take_over)
     files = select_files(change)
@@ -163,7 +170,7 @@ def _decide_lone_update(change: TopologyChange) -> Work:
 
 
 def _assemble_updates(change: TopologyChange, steps: Sequence[Step]) -> Work:
-    """Return the work of these steps, in which only the differences that they cover count as removed."""
+    """Bundle version-update steps into a ``Work``; a difference that no step covers is listed as left in place."""
     changed = {subject for step in steps for subject in step.list_subjects()}
 
     def is_removed(difference: Difference) -> bool:
@@ -173,7 +180,10 @@ def _assemble_updates(change: TopologyChange, steps: Sequence[Step]) -> Work:
 
 
 def _decide_replacement(change: TopologyChange, replacement: Replacement, *, take_over: bool) -> Work:
-    """Return the work that replaces a node. Only a cluster whose primary has to move must be healthy for it."""
+    """Return the steps that replace a node, or raise if that is unsafe; ``take_over`` overwrites manual changes.
+
+    The cluster must be healthy first only if a primary has to move.
+    """
     plan, cluster = change.plan, change.desired.cluster(replacement.cluster)
     refusals.refuse_obstacles(plan, take_over=take_over)
     refusals.refuse_unready_machines(change, replacement)
@@ -210,7 +220,7 @@ def _decide_renewal(change: TopologyChange, kinds: Collection[Renewable]) -> Wor
 
 
 def _assemble_work(change: TopologyChange, steps: Sequence[Step]) -> Work:
-    """Return the work of these steps, with the clusters that they change, and those that must be healthy first."""
+    """Bundle the steps into a ``Work``, with the clusters that they change, and those that must be healthy first."""
     secrets = {difference.subject for difference in change.taken if difference.kind == "secret"}
 
     def needs_healthy_cluster(step: Step) -> bool:
@@ -232,11 +242,13 @@ def _assemble_work(change: TopologyChange, steps: Sequence[Step]) -> Work:
 
 
 def _plan_installation(change: TopologyChange) -> Iterator[Step]:
+    """Yield the step that installs all new or wiped (``bare``) machines, if there are any."""
     if change.plan.bare:
         yield InstallMachines(change.desired.name, change.plan.bare)
 
 
 def _plan_removed_services_and_replicas(change: TopologyChange) -> Iterator[Step]:
+    """Return the steps that uninstall the removed replicas and auxiliary machines, such as proxy hosts."""
     names = {machine.name for topology in change.earlier for machine in topology.services}
     names |= {replica.name for topology in change.earlier for replica in topology.replicas}
     return (RetireMachine(name) for name in sorted(names) if not change.desired.has_machine(name))
@@ -252,13 +264,14 @@ def _plan_proxy_access(change: TopologyChange) -> Iterator[Step]:
 
 
 def _plan_witness_and_services(change: TopologyChange, files: Files) -> Iterator[Step]:
+    """Yield the steps that write the ``files`` of the machines that are no nodes, such as the witness or proxies."""
     for machine, impacts in files.items():
         if not change.desired.is_node(machine):
             yield from plan_write(machine, impacts)
 
 
 def _plan_other_machines(change: TopologyChange, but: Collection[str]) -> Iterator[Step]:
-    """Yield the steps that write all files that the topology changes, on each machine that is not in ``but``."""
+    """Yield the steps that write the topology's changed files on all machines except ``but``, with any reloads."""
     for machine, paths in sorted(change.plan.asked.items()):
         if machine not in but:
             impacts = {path: find_impact(change.desired, machine, path) for path in paths}
@@ -274,6 +287,7 @@ def _plan_new_domain(change: TopologyChange) -> Iterator[Step]:
 
 
 def _plan_removed_witness(change: TopologyChange) -> Iterator[Step]:
+    """Yield the steps that uninstall the former witnesses, if the desired topology has no witness."""
     if not change.desired.witness:
         yield from map(
             RetireMachine, sorted({topology.witness.name for topology in change.earlier if topology.witness})

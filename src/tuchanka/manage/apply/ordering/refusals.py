@@ -130,7 +130,7 @@ def refuse_manual_changes(change: TopologyChange) -> None:
 
 
 def _find_conflict(manual: Difference, taken: Sequence[Difference]) -> str | None:
-    """Return why a manual change can't stay while the ``taken`` differences are removed; ``None`` if it can."""
+    """Return why a ``manual`` change can't stay while ``apply`` corrects the ``taken`` ones; ``None`` if it can."""
     changed_settings = {other.subject for other in taken if other.instance and other.instance == manual.instance}
     if manual.asked:
         return "the topology also changes it"

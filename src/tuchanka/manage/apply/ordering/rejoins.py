@@ -24,7 +24,10 @@ def plan_rejoins(change: TopologyChange) -> list[RejoinMachine]:
 
 
 def _plan_reinstalled_machines(change: TopologyChange) -> Iterator[RejoinMachine]:
-    """Yield a step for each bare machine that a running cluster needs in every topology, at the same address."""
+    """Yield a step that readmits each wiped (``bare``) machine to its running cluster; raise if that is unsafe.
+
+    A machine that the change adds, removes or gives another address is left out.
+    """
     for cluster in change.running_clusters:
         names = {*change.plan.bare} - {*list_readdressed(change.earlier, change.desired)}
         for topology in (*change.earlier, change.desired):

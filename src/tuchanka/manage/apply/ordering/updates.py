@@ -58,14 +58,14 @@ def plan_migrations(change: TopologyChange) -> Iterator[Step]:
 
 
 def plan_proxy_rule_updates(change: TopologyChange) -> Iterator[Step]:
-    """Yield a step for each outdated pg_hba.conf of an instance with proxies."""
+    """Yield a step for each proxied instance's pg_hba.conf that this version of tuchanka renders differently."""
     for file in select_proxy_rules(change.desired, change.taken):
         if file.outdated:
             yield UpdateProxyRules(file.where, file.instance, (file.subject,))
 
 
 def plan_program_updates(change: TopologyChange) -> Iterator[UpdatePrograms]:
-    """Yield a step for each machine with outdated files that it can get by itself, while it serves."""
+    """Yield a step for each machine whose files can be updated to this version of tuchanka while it serves."""
     outdated = find_outdated_files(change)
     for machine in _order_machines(change):
         if paths := tuple(path for path, impact in outdated.get(machine, {}).items() if is_written_alone(impact)):
@@ -73,9 +73,10 @@ def plan_program_updates(change: TopologyChange) -> Iterator[UpdatePrograms]:
 
 
 def find_paused_clusters(change: TopologyChange) -> list[Cluster]:
-    """Return the clusters to update first, because their pair's old and new programs can't run side by side.
+    """Return the clusters to stop for their update, since old and new node programs can't run side by side.
 
-    A pair that is running alone needs no pause, unless its other node is about to be installed.
+    This concerns two-node synchronous pairs. A primary that runs without its standby (``alone``) needs no stop,
+    unless the other node is about to be installed.
 
     Raises:
         DeploymentError: the topology of such a cluster changes, too.
@@ -97,9 +98,9 @@ def find_paused_clusters(change: TopologyChange) -> list[Cluster]:
 
 
 def plan_paused_updates(change: TopologyChange, clusters: Sequence[Cluster]) -> Iterator[Step]:
-    """Yield the updates of the machines that are no nodes, and then of these clusters' nodes.
+    """Yield the steps that update tuchanka's programs: on the machines that are no nodes, then in these clusters.
 
-    A cluster is stopped meanwhile, unless one of its nodes is bare, and so runs no old programs.
+    A cluster is stopped meanwhile, unless one of its nodes is not installed (``bare``), and so runs no old programs.
     """
     steps = [*plan_program_updates(change)]
     yield from (step for step in steps if not change.desired.is_node(step.machine))
@@ -112,9 +113,10 @@ def plan_paused_updates(change: TopologyChange, clusters: Sequence[Cluster]) -> 
 
 
 def plan_lone_timeouts(change: TopologyChange, cluster: Cluster) -> Iterator[Step]:
-    """Yield the steps that give a pair which is running alone this version's timeouts.
+    """Yield the steps that set this version's timeouts while a synchronous primary lacks its only standby.
 
-    The reload of the stack relies on the new keys of the CIB or DCS, so there are no steps if any key has to wait.
+    They change the CIB or DCS, and then reload the reachable nodes. That reload relies on the new keys, so there are
+    no steps if the keys can't be read, or if one has to wait: a PostgreSQL setting, or a key with side effects.
     """
     plan = change.plan
     if any(part.is_shared and part.cluster == cluster.name for part in plan.unseen):
