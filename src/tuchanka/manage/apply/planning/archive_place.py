@@ -35,10 +35,12 @@ def archiving_nodes(cluster: Cluster) -> list[str]:
 
 
 def _list_archivers(topology: Topology) -> list[str]:
+    """Return the names of the nodes that archive WAL; none if the topology has no archive."""
     return [name for cluster in topology.clusters for name in archiving_nodes(cluster)] if topology.archive else []
 
 
 def _list_shared_directories(topology: Topology) -> list[Archive]:
+    """Return the backup repositories that are in a directory which all nodes mount, without a repository host."""
     places = topology.archive.repositories.values() if topology.archive else ()
     return [place for place in places if place.directory and not place.host]
 
@@ -56,9 +58,11 @@ def list_new_directories(earlier: Sequence[Topology], desired: Topology, node: s
 async def inspect_place(
     deployment: Lab | Servers, earlier: Sequence[Topology], *, bare: Collection[str], seen: Collection[str]
 ) -> tuple[list[Problem], list[Problem]]:
-    """Check the archive's directories; return obstacles for nodes new to them, and warnings for current users.
+    """Check the backup archive's directories from the nodes, changing nothing; return (obstacles, warnings).
 
-    Nothing is changed. Nodes that are neither ``bare`` nor ``seen`` are not asked.
+    A problem is an obstacle for a node that is new to a directory, and a warning for a node that already uses it.
+    Only the uninstalled (``bare``) and the observed (``seen``) nodes are asked. If the archive moves, the result is
+    about its old host instead.
     """
     topology = deployment.topology
     if not (topology.archive and any(place.directory for place in topology.archive.repositories.values())):
@@ -131,6 +135,7 @@ async def _run_script(machine: Runner, archive: Archive, verb: str, name: str = 
 
 
 def _refuse(obstacle: Problem | None) -> None:
+    """Raise the obstacle as a ``DeploymentError``, if there is one."""
     if obstacle:
         raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint, code="obstacle")
 

@@ -115,6 +115,7 @@ def _report_used_vips(machine: str, shown: Mapping[str, str]) -> Iterator[Proble
 
 
 def _report_used_ports(machine: str, ports: Iterable[int], listening: str) -> Iterator[Problem]:
+    """Yield an obstacle for each of the ``ports`` that is in ``listening``, the ADDRESS:PORT words from ss."""
     taken = {place.rpartition(":")[2] for place in listening.split()}
     for port in (port for port in dict.fromkeys(ports) if str(port) in taken):
         yield Problem(
@@ -123,11 +124,15 @@ def _report_used_ports(machine: str, ports: Iterable[int], listening: str) -> It
 
 
 def _report_claims(machine: str, claims: Iterable[PortClaim]) -> Iterator[Problem]:
+    """Yield a problem for each claim, which names another program that would take one of the cluster's ports."""
     yield from (Problem(machine, claim.problem, claim.remedy) for claim in claims)
 
 
 def find_obstacles(topology: Topology, machine: str, shown: Mapping[str, str], *, ours: bool) -> Iterator[Problem]:
-    """Yield why a server can't be installed, from its checks' outputs; ``ours``: its installation began. Pure."""
+    """Yield why a server can't be installed; ``shown`` maps each of ``list_checks`` to its output. Pure.
+
+    With ``ours``, our installation has already begun, so used ports and existing files are no obstacles.
+    """
     needs, address = needs_of(topology, machine), str(find_local_address(topology.machine(machine)))
     if not shown["system"]:
         yield Problem(machine, "has no systemd", "boot the server with systemd")
@@ -169,6 +174,7 @@ def find_obstacles(topology: Topology, machine: str, shown: Mapping[str, str], *
 
 
 def _report_foreign_files(machine: str, paths: Iterable[str]) -> Iterator[Problem]:
+    """Yield an obstacle for each of these files, which tuchanka did not write and would overwrite."""
     for path in paths:
         yield Problem(machine, f"{path} was not written by tuchanka, and would be replaced", "move the file away")
 
@@ -219,9 +225,10 @@ async def inspect_deployed_server(
 async def inspect_bare_server(
     deployment: Deployment, machine: str, vips: Collection[Vip], *, ours: bool, known: bool
 ) -> tuple[list[Problem], FormerOwner | None]:
-    """Return why a server can't be installed, and the lost deployment, if any, from which it can be taken over.
+    """Return why a new or wiped server can't be installed, and any lost deployment to take it over from.
 
-    ``ours``: its installation has begun. ``known``: it was ours before, so its disk may have our password file.
+    The ``vips`` must be unused. ``ours``: its installation has begun. ``known``: it was ours before, so its disk may
+    have our password file.
     """
     topology = deployment.topology
     checks = list_checks(topology, machine, vips)
@@ -275,7 +282,10 @@ def list_ports_to_try(
 
 
 def _list_called_addresses(topology: Topology, caller: str, machine: str, port: Port) -> Sequence[IPv4Address]:
-    """Return the addresses at which to test a port. A detour takes TCP through the client network's firewall."""
+    """Return the addresses of ``machine`` at which ``caller`` must be able to reach the port.
+
+    If replication may fall back to the client network, TCP is tested on both networks.
+    """
     source, target = topology.machine(caller), topology.machine(machine)
     if port.is_on_client_network or is_client_only(topology, source):
         return [find_client_address(target)]
@@ -285,6 +295,7 @@ def _list_called_addresses(topology: Topology, caller: str, machine: str, port: 
 
 
 def _describe_way(topology: Topology, machine: str, port: Port, address: str) -> str:
+    """Describe a tested port, as in "TCP port 5432 of db1"; with the address if the machine has two."""
     place = f" at {address}" if find_second_address(topology.machine(machine)) else ""
     return f"{port.protocol.upper()} port {port.number} of {machine}{place}"
 
@@ -296,7 +307,12 @@ async def try_ports(
     unopened: Collection[str] = (),
     unlinked: Collection[str] = (),
 ) -> None:
-    """Raise ``DeploymentError`` if a port between the machines is blocked; ``unopened`` firewalls are skipped."""
+    """Listen on the ``machines``' ports and connect from their peers; raise ``DeploymentError`` if one is blocked.
+
+    UDP is tested only where Corosync can't be listening: on uninstalled (``bare``) machines, and on the client
+    network of those that don't use it yet (``unlinked``). The ports of machines with ``unopened`` firewalls are
+    skipped.
+    """
     topology = deployment.topology
     ports = {**list_ports_to_try(topology, machines, bare, unlinked), **{name: [] for name in unopened}}
     ways: dict[str, tuple[str, Port]] = {}

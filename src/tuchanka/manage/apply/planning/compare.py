@@ -111,6 +111,7 @@ def _find_unloaded_file(wanted: Wanted, observed: Observed, path: str) -> Differ
 
 
 def _format_rights(file: File) -> str:
+    """Return a file's mode and ownership, as in ``644 root:root``."""
     return f"{file.mode:o} {file.owner}:{file.group}"
 
 
@@ -148,6 +149,7 @@ def _find_origin(wanted: Wanted, observed: Observed, path: str) -> Origin:
 
 
 def _describe_file_difference(file: File | None, actual: ObservedFile | None) -> Iterator[str]:
+    """Yield lines that say how a machine's ``actual`` file differs from the wanted ``file``; ``None`` is no file."""
     if file is None or actual is None:
         yield "is missing" if file else UNWANTED
         return
@@ -183,7 +185,12 @@ class WantedSettings:
 
 
 def compare_settings(wanted: WantedSettings, server: Server) -> Iterator[Difference]:
-    """Yield each parameter that a server runs with another value, or that another file overrides."""
+    """Yield each parameter that a server runs with another value, or that another file overrides.
+
+    Parameters that the stack or tuchanka's daemons set at will are exempt. Each difference gets its origin: the
+    topology, a manual change, a pending reload or restart, or a limit that the node has raised itself (``first
+    aid``).
+    """
     has_slot_sync = any(line.file.startswith(SLOT_OVERRIDES) for line in server.lines)
     ignored = {*wanted.ignored, *(SLOT_PARAMETERS if has_slot_sync else ())}
     of_daemons = TIMEOUT_OVERRIDES, PairFiles(wanted.instance).names
@@ -254,7 +261,11 @@ def compare_shared_keys(
     otherwise: Origin,
     record: Mapping[str, str] | None = None,
 ) -> Iterator[Difference]:
-    """Yield each CIB or DCS key whose ``live`` value differs; ``otherwise`` is the origin if none explains it."""
+    """Yield a difference for each CIB or DCS key whose ``live`` value is not the ``wanted`` value.
+
+    Its origin is the topology if an ``earlier`` topology has the live value, another version of tuchanka if the
+    ``record`` of what was last written has it, and else ``otherwise``.
+    """
     for key in {**live, **wanted}:
         if live.get(key) != wanted.get(key):
             origin = otherwise

@@ -37,6 +37,7 @@ HAS_DATA = {
 
 
 def _list_own_addresses(topology: Topology) -> list[str]:
+    """Return all addresses of this topology's nodes."""
     nodes = (node for cluster in topology.clusters for node in cluster.nodes)
     return [str(address) for node in nodes for address in list_addresses(node)]
 
@@ -70,7 +71,11 @@ def render_script(topology: Topology, action: str) -> str:
 
 
 def judge_former_owner(topology: Topology, machine: str, shown: str) -> FormerOwner | Problem | None:
-    """Judge a machine's former deployment: its record if it can be taken over, else why not; ``None`` if none."""
+    """Decide from the inspection script's output (``shown``) whether another deployment's machine is free to take.
+
+    Return a ``FormerOwner`` if that deployment shows no sign of life, a ``Problem`` if the machine can't be taken
+    over, and ``None`` if no other deployment is installed there.
+    """
     if not shown.strip():
         return None
     lines = [line.partition(" ") for line in shown.splitlines()]
@@ -101,7 +106,11 @@ def judge_former_owner(topology: Topology, machine: str, shown: str) -> FormerOw
 def _list_signs_of_life(
     facts: Mapping[str, Sequence[str]], own_addresses: Collection[str], nodes: Mapping[str, str], *, is_lost: bool
 ) -> Iterator[str]:
-    """Yield the evidence that the other deployment still runs; ``nodes`` maps its unexplained addresses to names."""
+    """Yield the evidence that the other deployment on a machine still runs.
+
+    ``facts`` are the lines of the inspection script, by kind. ``nodes`` maps address → name of its nodes at addresses
+    other than ours. ``is_lost``: our nodes have all its addresses, so recent archive writes prove nothing.
+    """
     yield from facts["life"]
     yield from (f"its node {nodes[address]} ({address}) answers" for address in facts["answers"])
     yield from (f"{address} is connected to it" for address in facts["peer"] if address not in own_addresses)
@@ -110,7 +119,7 @@ def _list_signs_of_life(
 
 
 def omit_owned(shown: Mapping[str, str], owner: FormerOwner) -> dict[str, str]:
-    """Return the checks of a bare server without the ports, files and data that the takeover frees. Pure."""
+    """Return a server's check outputs without the ports, files and data of the ``owner`` that it is taken from."""
     places = (place for place in shown["listening"].split() if int(place.rpartition(":")[2]) not in owner.ports)
     files = (
         path

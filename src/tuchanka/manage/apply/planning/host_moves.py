@@ -40,7 +40,7 @@ def is_archive_moved(earlier: Sequence[Topology], desired: Topology) -> bool:
 
 
 def list_readdressed(earlier: Sequence[Topology], desired: Topology) -> list[str]:
-    """Return the witness and the machines for services that keep their names, but have other addresses."""
+    """Return the machines other than nodes, such as the witness, that keep their names but change address."""
     return [
         machine.name
         for machine in desired.machines
@@ -66,7 +66,7 @@ def is_witness_moved(earlier: Sequence[Topology], desired: Topology) -> bool:
 
 
 def has_moves(earlier: Sequence[Topology], desired: Topology) -> bool:
-    """Say whether the witness, the archive or the address of a machine for services changes."""
+    """Say whether the witness or the backup archive moves, or another machine that is no node changes address."""
     has_new_address = bool(list_readdressed(earlier, desired))
     return has_new_address or is_witness_moved(earlier, desired) or is_archive_moved(earlier, desired)
 

@@ -17,7 +17,8 @@ async def find_lacks(
 ) -> tuple[list[Difference], list[Unseen]]:
     """Return the missing packages, locales, files, data and witness certificates, and what could not be checked.
 
-    Data and certificates are checked only in the ``stable`` part of the clusters that are not ``uncreated``.
+    Data and certificates are checked only in the clusters that are not ``uncreated``, and only for the members in
+    ``stable``: the topology without what the change adds or removes.
     """
     lacks, unseen = list[Difference](), []
     running = {cluster.name: cluster for cluster in stable.clusters if cluster.name not in uncreated}
@@ -37,7 +38,7 @@ async def find_lacks(
 
 
 def list_lost_data(cluster: Cluster, observed: Mapping[str, Observed]) -> list[Difference]:
-    """Return a difference for each copy without data. Pure."""
+    """Return a difference for each observed node that lacks the data directory of one of its instances. Pure."""
     return [
         Difference(node, "data", f"the data of {instance.name}", "lost", "nothing")
         for instance in cluster.instances
@@ -47,6 +48,7 @@ def list_lost_data(cluster: Cluster, observed: Mapping[str, Observed]) -> list[D
 
 
 async def _compare_requirements(deployment: Deployment, node: str) -> list[Difference]:
+    """Return a difference for each package, locale and file that the topology requires and the node lacks."""
     unmet = await find_unmet(deployment.topology, deployment.machine(node))
     subjects = (
         *(f"the package {name}" for name in unmet.packages),

@@ -37,6 +37,7 @@ class Reshape:
     devices: int = 0
 
     def __bool__(self) -> bool:
+        """Say whether the cluster gains or loses any member."""
         return self != Reshape()
 
     @property
@@ -46,7 +47,7 @@ class Reshape:
 
     @property
     def shrinks(self) -> bool:
-        """Whether nodes, copies or fencing devices are removed, which need their files until the end."""
+        """Whether the cluster loses nodes, copies or fencing devices; these need their files until the end."""
         return bool(self.going or self.old_copies or self.devices < 0)
 
     @property
@@ -56,7 +57,10 @@ class Reshape:
 
     @property
     def order(self) -> tuple[Part, ...]:
-        """The order of the nodes', quorum and CIB/DCS changes; fencing must wait longer while a witness votes."""
+        """The safe order of changing the ``nodes``' files, the ``quorum`` membership and the ``shared`` CIB or DCS.
+
+        Fencing must wait longer for as long as a witness votes.
+        """
         if self.shrinks:
             return ("quorum", "shared", "nodes") if self.witness < 0 else ("shared", "nodes", "quorum")
         return ("nodes", "quorum", "shared") if self.witness < 0 else ("nodes", "shared", "quorum")
@@ -74,11 +78,12 @@ def map_instances(topology: Topology, but: Collection[str] = ()) -> dict[str, In
 
 
 def changes_timeouts(old: Topology, new: Topology) -> bool:
-    """Say whether two topologies differ in their timeouts or helpers."""
+    """Say whether two topologies differ in their timeouts, or in tuchanka's optional additions to Pacemaker."""
     return (old.profile, old.overrides, old.helpers) != (new.profile, new.overrides, new.helpers)
 
 
 def _map_copies(cluster: Cluster) -> dict[tuple[str, str], Copy]:
+    """Return (instance name, node) → (instance, node) for each copy of an instance in the cluster."""
     return {(instance.name, node): (instance, node) for instance in cluster.instances for node in instance.nodes}
 
 
@@ -194,7 +199,10 @@ def _narrow_proxy(desired: Proxy | None, earlier: Sequence[Proxy | None], cluste
 
 
 def _narrow_cluster(cluster: Cluster, others: Sequence[Cluster], but: Collection[str]) -> Cluster:
-    """Return the cluster with only what all ``others`` have, too, and with the nodes in ``but``."""
+    """Return the cluster with only the members, VIPs and proxies that its ``others`` versions all have, too.
+
+    That part is unaffected by the change. The nodes in ``but`` are kept regardless.
+    """
 
     def narrow(instance: Instance) -> Instance:
         versions = [other.instance(instance.name) for other in others]

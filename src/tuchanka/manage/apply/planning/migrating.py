@@ -21,7 +21,7 @@ SHARED_SNAKEOIL = "the standbys get the primary's snakeoil certificate, so that 
 
 
 def is_up_to_date(plan: Plan, cluster: Cluster) -> bool:
-    """Say whether each node of the cluster has this version's stamp, and no outdated file. Pure."""
+    """Say whether this version of tuchanka has updated each node of the cluster, and left no older file. Pure."""
     nodes = {node.name for node in cluster.nodes}
     if any(stamp.revision < REVISION for name, stamp in plan.stamps.items() if name in nodes):
         return False
@@ -29,7 +29,11 @@ def is_up_to_date(plan: Plan, cluster: Cluster) -> bool:
 
 
 async def find_migrations(deployment: Deployment, cluster: Cluster, plan: Plan) -> list[Migration]:
-    """Return the cluster's open migrations, and then the renewal of its trust if a certificate was replaced."""
+    """Return the one-time fixes that a running cluster needs before its files are updated.
+
+    These are the pending version migrations, the trust in any replaced replication certificate, and one snakeoil
+    certificate for all nodes of an instance.
+    """
     migrations = [] if is_up_to_date(plan, cluster) else await order.find_migrations(deployment, cluster)
     untrusted = await find_untrusted(deployment, cluster)
 

@@ -162,9 +162,10 @@ def as_warnings(problems: Iterable[Problem]) -> tuple[Problem, ...]:
 
 
 def is_taken(difference: Difference, *, take_over: bool) -> bool:
-    """Say whether ``apply`` removes a difference: a server setting, a changed key or secret, or an outdated file.
+    """Say whether ``apply`` corrects a difference; one that may be a manual change needs ``take_over``.
 
-    A difference that may be a manual change is removed only with ``take_over``.
+    It corrects what belongs to a PostgreSQL instance, what the topology changes (``asked``), what another version of
+    tuchanka wrote (``outdated``), and secrets from the user's files (``given``).
     """
     is_ours = difference.instance or difference.asked or difference.outdated or difference.origin == "given"
     return bool(is_ours) and (take_over or not difference.by_hand)

@@ -53,7 +53,7 @@ class Observed:
 
     @property
     def stamp(self) -> Stamp:
-        """The version that has last written files on the machine."""
+        """The version and file revision of the tuchanka that has last written files on the machine."""
         return parse_stamp(self.record.get(STAMP, ""))
 
 
@@ -115,6 +115,7 @@ def _render_check(secrets: Mapping[str, File]) -> str:
 
 
 def _list_file_probes(wanted: Wanted) -> dict[str, str]:
+    """Return section → shell command that reads the permissions and hashes of a machine's managed files."""
     paths = [*wanted.usages, *(usage.new_path for usage in wanted.usages.values() if usage.new_path)]
     public = [path for path in paths if path not in wanted.secrets]
     return {
@@ -144,6 +145,7 @@ def _list_server_probes(instances: Iterable[Instance], hidden: str) -> dict[str,
 
 
 def _parse_files(wanted: Wanted, shown: Mapping[str, str]) -> dict[str, ObservedFile]:
+    """Parse the output of ``_list_file_probes`` into path → observed file; missing files are left out."""
     digests = read_digests(shown["digests"])
     for section, secrets in (("secrets", wanted.secrets), ("former secrets", wanted.former_secrets)):
         verdicts = shown[section].splitlines()

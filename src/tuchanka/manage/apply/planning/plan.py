@@ -122,7 +122,10 @@ async def _add_lacks(
 
 
 async def _add_lone_pairs(deployment: Deployment, plan: Plan, *, is_replacing_node: bool) -> Plan:
-    """Add the clusters whose pair's primary runs without its standby, with a warning unless a node is replaced."""
+    """Return the plan with the clusters whose synchronous primary runs without its only standby (``alone``).
+
+    Each gets a warning, unless a node is being replaced.
+    """
     alone, warnings = await _find_alone(deployment, plan.primaries), [*plan.warnings]
     if not is_replacing_node:
         what = "is running alone, so apply only updates programs and timeouts on the machines that it can reach"
@@ -133,7 +136,10 @@ async def _add_lone_pairs(deployment: Deployment, plan: Plan, *, is_replacing_no
 
 
 async def _find_alone(deployment: Deployment, primaries: Collection[str]) -> tuple[str, ...]:
-    """Return the clusters that have all ``primaries``, and a pair whose primary commits without its standby."""
+    """Return the clusters in which a two-node synchronous instance commits without its standby.
+
+    Only clusters whose instances are all in ``primaries``, the instances with a running primary, are examined.
+    """
     alone = []
     for cluster in deployment.topology.clusters:
         has_pairs = any(instance.is_pair for instance in cluster.instances)
@@ -210,7 +216,11 @@ def _has_lost_installation(topology: Topology, wanted: Wanted, observed: Observe
 
 
 def _render_wanted(deployment: Lab | Servers, name: str, topology: Topology, earlier: Sequence[Topology]) -> Wanted:
-    """Return the files that a machine is to have, and the secrets of the first topology that has the machine."""
+    """Return the files and secrets that the machine ``name`` is to have, for comparison with its actual files.
+
+    The secrets come from the first of the ``earlier`` topologies that has the machine, or else from ``topology``.
+    Those that a service deletes after reading them are left out.
+    """
     first = with_topology(deployment, next(version for version in (*earlier, topology) if version.has_machine(name)))
     secrets, user_files = all_secrets(first, name), {*read_proxy_files(first.topology, name)}
     if first.topology.is_node(name):
@@ -249,7 +259,7 @@ async def _compare(
 async def _inspect_bare_machines(
     deployment: Lab | Servers, topology: Topology, names: Sequence[str], new_clusters: Collection[str]
 ) -> tuple[tuple[Problem, ...], tuple[FormerOwner, ...]]:
-    """Return the obstacles on the bare machines, and the deployments from which machines are taken over."""
+    """Return what keeps the machines ``names`` from being installed, and the lost deployments found on them."""
     if isinstance(deployment, Lab):
         what, retired = "was removed from the lab, but its disks are kept", changes.read_retired_machines(deployment)
         hint = "run 'tuchanka forget' to delete the disks, or choose another name"
@@ -354,7 +364,10 @@ def _derive_wanted_settings(
 async def _compare_shared(
     deployment: Deployment, earlier: Sequence[Topology], cluster: Cluster, observed: Mapping[str, Observed]
 ) -> tuple[list[Difference], list[Unseen]]:
-    """Return the differences in a cluster's CIB or DCS, and the reason if it could not be read."""
+    """Return the differences in a cluster's CIB or DCS, and why it could not be read, if so.
+
+    ``earlier`` are the applied topology and those of unfinished changes; they tell each difference's origin.
+    """
     configuration = configuration_of(cluster)
     nodes = [node.name for node in reversed(cluster.nodes) if node.name in observed]
     # A node without a server may have left the cluster, and know only what was shared then.

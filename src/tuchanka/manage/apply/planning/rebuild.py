@@ -47,12 +47,12 @@ def list_other_topologies(earlier: Sequence[Topology], desired: Topology) -> lis
 
 
 def _is_same(first: Topology, second: Topology) -> bool:
-    """Say whether two topologies have the same keys and the same watchdog factors."""
+    """Say whether two topologies have the same keys, and allow their watchdogs the same time for a reset."""
     return not find_key_changes(first, second) and factors_of(first) == factors_of(second)
 
 
 def refuse_new_change(machine: str, earlier: Sequence[Topology], desired: Topology) -> None:
-    """Refuse to rebuild a machine with a topology that is neither applied nor begun."""
+    """Refuse to reinstall a wiped machine unless ``desired`` is the applied topology or an unfinished change's."""
     if all(find_key_changes(topology, desired) for topology in earlier):
         hint = "first run 'tuchanka apply' with the last applied topology to rebuild the machine"
         raise DeploymentError("has lost its installation", where=machine, hint=hint, code="installation-lost")
@@ -61,7 +61,12 @@ def refuse_new_change(machine: str, earlier: Sequence[Topology], desired: Topolo
 def choose_rebuild(
     plan: Plan, machine: str, cluster: Cluster, earlier: Sequence[Topology], desired: Topology, order: Sequence[Part]
 ) -> Rebuild:
-    """Choose a wiped machine's configuration during a change made in ``order``; raise if none is known safe."""
+    """Choose the configuration with which a machine rejoins that was wiped during an unfinished change.
+
+    ``order`` is the sequence in which that change updates the ``nodes``' files, the ``quorum`` files and the
+    ``shared`` CIB or DCS. The result is a state that this order passes through; if none is known to be safe, this
+    raises.
+    """
     survivors = [node.name for node in cluster.nodes if node.name not in plan.bare]
     asked = {path: find_impact(desired, node, path) for node in survivors for path in plan.asked.get(node, ())}
     joint_paths = tuple(path for path, impact in asked.items() if impact.together)

@@ -93,7 +93,10 @@ def list_pauses(cluster: Cluster, new_node: str) -> Iterator[str]:
 
 
 def join_topologies(replacement: Replacement, desired: Topology, earlier: Sequence[Topology]) -> Topology:
-    """Return a topology with the old and the new nodes, for access rules and fencing. It never says who votes."""
+    """Return the interim topology of a node's replacement, which has both the old and the new nodes.
+
+    It is for access rules and fencing, and never decides who votes.
+    """
     cluster, before = desired.cluster(replacement.cluster), list_cluster_versions(replacement.cluster, earlier)
     nodes = {node.name: node for version in (*before, cluster) for node in version.nodes}
     devices = {device.node: device for version in (*before, cluster) for device in version.fencing.devices}

@@ -52,7 +52,10 @@ async def _find_edited(machine: Node, paths: Collection[str]) -> list[str]:
 async def _survey_replica(
     deployment: Lab | Servers, applied: Topology, name: str, silence: str, *, take_over: bool
 ) -> ReplicaSurvey:
-    """Compare one replica with the topology; ``silence`` says why it does not answer, and is empty if it does."""
+    """Return the work that the replica ``name`` needs to match the topology, or what stands against that.
+
+    ``silence`` says why it is unreachable, and is empty if it answers. ``take_over`` overwrites manual changes.
+    """
     machine, install = deployment.machine(name), "install the replica, and copy the data"
     if isinstance(deployment, Lab) and "install" not in deployment.stages(name):
         return ReplicaSurvey(name, install)
@@ -94,7 +97,11 @@ async def find_silences(deployment: Lab | Servers, topology: Topology) -> dict[s
 async def add_replicas(
     deployment: Lab | Servers, topology: Topology, plan: Plan, silences: Mapping[str, str], *, take_over: bool
 ) -> Plan:
-    """Add each replica's needed work to the plan; unreachable ones, and edited ones unless ``take_over``, wait."""
+    """Return the plan with the work that each replica needs.
+
+    A replica is skipped with a warning if ``silences`` says why it is unreachable, or if it has manual changes that
+    ``take_over`` does not permit to overwrite.
+    """
     names = _list_replicas(topology, plan)
     surveys = await together(
         *(

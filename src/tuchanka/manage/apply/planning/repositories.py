@@ -24,7 +24,10 @@ timeout 30 runuser -u postgres -- pgbackrest info 2>&1 | grep -qaE 'FormatError|
 
 
 async def _has_new_rank(node: Node, applied: Topology, old: Repository, new: Repository) -> bool:
-    """Say whether an interrupted ``apply`` has already moved the repository from rank ``old`` to ``new`` here."""
+    """Say whether an interrupted ``apply`` has already moved a backup repository on this node to its ``new`` rank.
+
+    The rank is its position, first or second; ``old`` is that in the ``applied`` topology.
+    """
     place = archive_of(applied).repositories[old]
     line = f"repo1-path={place.path}" if place.directory else f"repo1-s3-bucket={place.bucket}"
     return old != new and bool((await node.run(["grep", "-qsxF", line, old.locate(CONF)], check=False)).status)

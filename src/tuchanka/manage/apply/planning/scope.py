@@ -71,7 +71,10 @@ def _find_alternative(change: KeyChange, applied: Topology, desired: Topology) -
 
 
 def _check_server_key(key: str, applied: Topology, desired: Topology) -> str:
-    """Return what to do instead of changing a key that only servers can change; empty if ``apply`` can do it."""
+    """Return what to do instead of changing this topology ``key``; empty if ``apply`` can change it.
+
+    Such keys, as ``domain`` or ``network.subnet``, can change on the user's own servers, but never in a lab.
+    """
     if desired.environment.owns_machines:
         return f"{IN_A_LAB}, so {ANEW}"
     vips = (vip for instance in map_instances(applied).values() for vip in instance.vips)
@@ -147,6 +150,7 @@ def _check_primary_vip(name: str, applied: Topology, desired: Topology) -> str:
 
 
 def _list_services(topology: Topology) -> set[str]:
+    """Return the names of the optional services that the topology uses, such as ``kdc`` or ``zabbix``."""
     return {service.name for service in registry.used(topology)}
 
 
@@ -187,7 +191,7 @@ def _list_service_objections(key: str, applied: Topology, desired: Topology) -> 
 
 
 def _list_image_objections(applied: Topology, desired: Topology) -> Iterator[str]:
-    """Yield why a lab's machines would need another image, which they can't be given."""
+    """Yield why the change would need another OS image for a lab's machines; nothing if packages can be fetched."""
     if desired.environment.has_mirror:
         return
     if not {*desired.versions} <= {*applied.versions, OWN_VERSION}:

@@ -133,7 +133,10 @@ class Server:
 
 
 def read_server(answer: str, raised: str = "") -> Server | None:
-    """Parse the answer to ``QUERY``, or return ``None``; ``raised`` names limits that the node raised itself."""
+    """Parse a server's settings from the JSON result of ``QUERY``; return ``None`` if it is no JSON.
+
+    ``raised`` lists, separated by whitespace, the limits such as max_connections that the node has raised by itself.
+    """
     try:
         report = json.loads(answer)
     except ValueError:

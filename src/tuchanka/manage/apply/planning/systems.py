@@ -21,7 +21,11 @@ SUPPORTED = "install a system that docs/reference/support.md lists"
 
 
 async def identify_systems(servers: Servers) -> tuple[Topology, dict[str, Release]]:
-    """Return the topology with its OS family, which the first ``apply`` fixes, and server → OS release."""
+    """Read each server's OS release; return the topology with its OS family set, and server → release.
+
+    A deployed topology keeps the family that its first ``apply`` recorded. Replicas and unreachable servers are
+    skipped.
+    """
 
     async def identify(name: str) -> tuple[str, Release]:
         return name, await read_release(servers.machine(name))

@@ -18,10 +18,10 @@ TRIAL = TRIAL_SERVER + Path(__file__).with_name("trial.sh").read_text(encoding="
 
 
 async def try_configuration(machine: Node, instance: Instance, files: Mapping[str, File]) -> None:
-    """Start a short-lived server with the instance's new files; nothing of the instance is touched.
+    """Test the instance's new configuration ``files`` with a throwaway server; the instance is not touched.
 
     Raises:
-        InputError: it doesn't start, in its own words.
+        InputError: the server doesn't start; the error quotes PostgreSQL's message.
     """
     paths = instance.paths
     trial = f"apply-{instance.name}"

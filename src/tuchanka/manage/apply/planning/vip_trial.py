@@ -49,6 +49,7 @@ async def try_vips(deployment: Deployment, vips: Iterable[tuple[Instance, Vip]],
 
 
 async def _try_vip(deployment: Deployment, vip: Vip, port: int, node: str, peer: str) -> None:
+    """Put a VIP on ``node`` for a moment; raise ``DeploymentError`` unless ``peer`` reaches it on ``port``."""
     holder, target = deployment.machine(node), (str(vip.address), str(port))
     hold = [
         "perl",

@@ -68,6 +68,7 @@ def render_wanted(
 
 
 def _files(topology: Topology, machine: str) -> dict[str, File]:
+    """Return path → rendered file for a machine, except /etc/default/locale, which ``apply`` does not maintain."""
     return {path: file for path, file in machine_files(topology, machine).items() if path != NOT_KEPT}
 
 
@@ -127,4 +128,5 @@ def parse_settings(files: Mapping[str, File], instance: Instance) -> dict[str, s
 
 
 def _unquote(text: str) -> str:
+    """Undo the escapes in a quoted value of postgresql.conf: doubled quotes, backslashes and newlines."""
     return re.sub(r"''|\\[\\n]", lambda escape: {"\\n": "\n"}.get(escape[0], escape[0][0]), text)

@@ -42,7 +42,7 @@ class NodeWatchdog:
 
     @property
     def needs_measuring(self) -> bool:
-        """Whether a measurement would replace an assumption."""
+        """Whether the watchdog's reset time should be measured: it never was, or the result is outdated or failed."""
         return self.basis in {"unmeasured", "outdated", "failed"}
 
 
@@ -186,7 +186,11 @@ def explain_factors(
     bare: Collection[str] = (),
     postponed: bool = False,
 ) -> Iterator[Problem]:
-    """Warn where a cluster's timeouts (``applied``) don't fit its watchdogs (``needed``), or these are unmeasured."""
+    """Warn where a cluster's timeouts don't fit its watchdogs, or where unmeasured watchdogs slow its failover.
+
+    ``applied`` and ``needed`` map a cluster to its reset time per watchdog timeout: as configured, and as its devices
+    need. ``bare`` are the uninstalled nodes. ``postponed``: the timeouts change only after the other changes.
+    """
     for name in (cluster.name for cluster in topology.clusters if uses_watchdogs(cluster)):
         factor = needed[name]
         current = applied.get(name, factor)
