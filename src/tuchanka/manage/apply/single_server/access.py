@@ -37,7 +37,7 @@ exec systemd-run --quiet --collect --unit="$unit" --uid=postgres "$@"
 
 
 def list_standbys(instance: Instance) -> list[str]:
-    """Return the nodes that get a copy of the single server. Pure."""
+    """Return the instance's nodes except ``data_from``, whose standalone server they copy. Pure."""
     return [node for node in instance.nodes if node != instance.data_from]
 
 
@@ -80,7 +80,10 @@ async def hold_wal(deployment: Deployment, instance: Instance) -> None:
 
 
 async def end_units(machine: Node, instance: Instance, *purposes: str) -> None:
-    """Stop and remove the takeover's transient units for these ``purposes``: ``relay`` or ``hold-wal``."""
+    """Stop and remove the transient units that help new standbys copy a standalone server.
+
+    Of the ``purposes``, ``relay`` forwards their connections, and ``hold-wal`` holds a slot for their first copy.
+    """
     script = 'for unit; do ! systemctl is-active --quiet "$unit" || systemctl stop "$unit"; rm -f "/run/$unit"; done'
     await machine.run(["sh", "-ec", script, "systemctl", *(_name_unit(instance, purpose) for purpose in purposes)])
 
@@ -92,13 +95,17 @@ async def remove_rules(machine: Node, hba_file: str) -> None:
 
 
 def _name_unit(instance: Instance, purpose: str) -> str:
+    """Return the name of an instance's transient systemd unit for a ``purpose``, such as ``hold-wal``."""
     return f"tuchanka-{purpose}-{instance.name}"
 
 
 async def _start_unit(
     machine: Node, instance: Instance, purpose: str, text: str, shell: str, *arguments: str
 ) -> None:
-    """Run the script ``text`` with the interpreter ``shell`` as postgres in a transient unit, unless it runs."""
+    """Run the script ``text`` with the interpreter ``shell`` as postgres in a transient systemd unit.
+
+    The unit is named after the ``purpose`` and the instance. Nothing is done if it is already active.
+    """
     unit = _name_unit(instance, purpose)
     argv = ["env", f"PROGRAM=/run/{unit}", "sh", "-ec", START_UNIT, purpose, unit, shell, f"/run/{unit}", *arguments]
     await machine.run(argv, stdin=text.encode())

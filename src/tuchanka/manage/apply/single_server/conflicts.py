@@ -47,6 +47,7 @@ def find_server_obstacles(topology: Topology, instance: Instance, server: Single
 
 
 def _check_identity(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Finding]:
+    """Yield a problem and hint if the server to take over is a standby, of another version, or wrongly registered."""
     if server.in_recovery:
         yield f"the server on port {instance.port} is a standby", "set data_from to its primary's node"
     if server.version != instance.postgresql:
@@ -64,6 +65,7 @@ def _check_registration(topology: Topology, instance: Instance, server: SingleSe
 
 
 def _check_layout(instance: Instance, server: SingleServer) -> Iterator[Finding]:
+    """Yield a problem and hint for each data, WAL or tablespace directory that the instance can't use as it is."""
     paths = instance.paths
     if server.is_fixed:
         what = f"a restore could not rename {server.data}: it is a link, a mount point or in root's directory"
@@ -79,6 +81,7 @@ def _check_layout(instance: Instance, server: SingleServer) -> Iterator[Finding]
 
 
 def _check_names(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Finding]:
+    """Yield a problem and hint for each role or database of the standalone server whose name the cluster needs."""
     for role in list_own_roles(topology.cluster_with_instance(instance.name)):
         if role in server.roles:
             yield f"the role {role} exists, and the cluster needs that name", "rename the role"
@@ -87,6 +90,7 @@ def _check_names(topology: Topology, instance: Instance, server: SingleServer) -
 
 
 def _check_replication(instance: Instance, server: SingleServer) -> Iterator[Finding]:
+    """Yield a problem and hint for each setting that keeps a standalone server from getting standbys online."""
     standbys, running = len(instance.nodes) - 1, server.running
     if running["wal_level"] == "minimal":
         yield "wal_level = minimal permits no copy of a running server", "set it to replica, and restart the server"
@@ -108,6 +112,7 @@ def _check_replication(instance: Instance, server: SingleServer) -> Iterator[Fin
 
 
 def _check_settings(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Finding]:
+    """Yield a problem and hint for each setting, rule or release of a standalone server that a cluster can't use."""
     handover = handover_of(topology.cluster_with_instance(instance.name))
     if handover.is_release_too_old(instance, int(server.running["server_version_num"])):
         what = f"PostgreSQL {server.running['server_version']} is too old for a synchronous pair"
@@ -139,7 +144,7 @@ def find_slot_obstacles(node: str, server: SingleServer, rendered: Mapping[str, 
 
 
 def list_kept_slots(instance: Instance, server: SingleServer) -> list[Slot]:
-    """Return the server's slots, except those of the replicas that become nodes."""
+    """Return the standalone server's slots that stay: all but those of its replicas that become cluster nodes."""
     replicas = instance.inherited.replicas.values() if instance.inherited else ()
     return [slot for slot in server.slots if all(slot.name != replica.slot for replica in replicas)]
 
@@ -169,6 +174,7 @@ def list_warnings(topology: Topology, instance: Instance, server: SingleServer) 
 
 
 def _check_slots(instance: Instance, server: SingleServer) -> Iterator[Finding]:
+    """Yield a problem and hint if the standalone server has replication slots that a failover would lose."""
     lost = [slot for slot in list_kept_slots(instance, server) if not (slot.failover and instance.failover_slots)]
     hint = "plan to set up their clients again"
     if any(slot.plugin for slot in lost):
@@ -178,7 +184,7 @@ def _check_slots(instance: Instance, server: SingleServer) -> Iterator[Finding]:
 
 
 def _check_dependents(server: SingleServer) -> Iterator[Finding]:
-    """Yield a problem and hint for each job that relies on the system's registration of the single server."""
+    """Yield a problem and hint for each job that will fail once the OS no longer manages the standalone server."""
     for dependent in server.dependents:
         what = f"{dependent} will fail, because the system will no longer know {server.version}/{server.name}"
         yield what, "replace it with a job that connects by host and port, or with [archive] for backups"
@@ -200,6 +206,7 @@ def _check_logins(topology: Topology, instance: Instance, server: SingleServer) 
 
 
 def _format_rule(line: str) -> str:
+    """Return a line of pg_hba.conf or pg_ident.conf for a message: single-spaced, with its secrets masked."""
     return mask_secrets(" ".join(line.split()))
 
 
@@ -290,4 +297,5 @@ def check_room(node: str, facts: NodeFacts, sizes: list[int]) -> Iterator[Proble
 
 
 def _normalize(locale: str) -> str:
+    """Return a locale name in a form for comparison, so that ``C.UTF-8`` equals ``C.utf8``."""
     return locale.lower().replace("-", "")

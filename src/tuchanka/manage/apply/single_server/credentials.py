@@ -43,6 +43,7 @@ async def copy_from_primaries(deployment: Deployment, node: str, primaries: Mapp
 
 
 async def _read_files(deployment: Deployment, node: str, home: str) -> dict[str, str]:
+    """Return path → text of the libpq files, such as .pgpass, that postgres has in its ``home`` on a node."""
     machine = server_of(deployment.topology, node)
     listed = await machine.run(
         ["sh", "-c", LIST_FILES, "files", *(f"{home}/{name}" for name in LIBPQ_FILES)], user="postgres"

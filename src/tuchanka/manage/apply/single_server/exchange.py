@@ -32,6 +32,7 @@ def locate_own_config(record: Inheritance, node: str) -> str:
 
 
 def _name_server(record: Inheritance, node: str) -> str:
+    """Return the OS's cluster name, such as ``main``, of the node's original replica, or else of the primary."""
     return record.replicas[node].name if node in record.replicas else record.name
 
 
@@ -41,7 +42,10 @@ def join_names(names: Collection[str]) -> str:
 
 
 async def is_handed_over(machine: Node, record: Inheritance) -> bool:
-    """Say whether the server has the cluster's configuration, once a restart that is under way has ended."""
+    """Say whether a formerly standalone server has the cluster's configuration; wait for a restart under way.
+
+    The sign is that postgresql.conf in its original directory, which ``record`` names, has been renamed.
+    """
     directory = locate_own_config(record, machine.name)
     script = f'[ ! -d "$0" ] || flock --shared "$0" find "$0/" -maxdepth 1 -name postgresql.conf{SUFFIX}'
     return bool((await machine.run(["sh", "-ec", script, directory], timeout=WAIT_S)).stdout)
@@ -57,11 +61,11 @@ async def restart_as(
     replica: str = "",
     dropped_slots: Collection[str] = (),
 ) -> None:
-    """Restart the server with the ``cluster``'s or its ``single`` configuration, unless it has that already.
+    """Restart a taken-over server with the ``cluster``'s or its original (``single``) configuration, if needed.
 
-    The ``overruled`` parameters leave postgresql.auto.conf while the cluster has the server. With the node of a
-    ``replica``, that replica is restarted, and all its parameters leave. A server that returns to its own files
-    loses the ``dropped_slots``.
+    ``record`` describes the original. The ``overruled`` parameters leave postgresql.auto.conf while the cluster has
+    the server. If ``replica`` names a node, the replica there is restarted instead, and all its parameters leave that
+    file. A server that returns to its own files loses the ``dropped_slots``.
 
     Raises:
         CommandFailed: the server did not start, and runs as before.

@@ -59,7 +59,7 @@ class HandBack:
 
     @property
     def node(self) -> str:
-        """The single server's node."""
+        """The node of the original standalone server, which the cluster was created from."""
         return str(self.instance.data_from)
 
     def describe_steps(self) -> Iterator[str]:
@@ -121,7 +121,7 @@ async def _can_be_replica(machine: Node, instance: Instance, record: Inheritance
 
 
 async def _restore_replica(servers: Servers, planned: HandBack, node: str) -> None:
-    """Give a replica its slot, its own files and its unit back."""
+    """Make the node's standby the replica that it was before the cluster existed: with its slot, files and unit."""
     if slot := planned.record.replicas[node].slot:
         statement = (
             f"select pg_create_physical_replication_slot({literal(slot)}, true)"  # noqa: S608 - quoted
@@ -159,6 +159,7 @@ async def _require_primary(servers: Servers, instance: Instance) -> None:
 
 
 async def _refuse_logical_slots(servers: Servers, planned: HandBack) -> None:
+    """Raise ``DeploymentError`` if there are logical slots that the server's original wal_level does not permit."""
     query = "select string_agg(slot_name, ', ') from pg_replication_slots where slot_type = 'logical';\n"
     slots = (await psql(servers.machine(planned.node), planned.instance.port, query)).stdout.strip()
     if slots and planned.record.wal_level != "logical":
@@ -186,7 +187,11 @@ async def hand_back(servers: Servers, planned: HandBack, progress: Progress) -> 
 
 
 def describe_hand_back(servers: Servers, planned: HandBack, number: int, progress: Progress) -> Procedure:
-    """Build the procedure that stops the stack, restarts the single server, and removes the cluster's files."""
+    """Return the resumable procedure that dissolves a cluster into the standalone server that it was made from.
+
+    It stops Pacemaker or Patroni, restarts the server with its own files, and removes the cluster's files and roles.
+    ``number`` is the change's number, which goes into the names of the renamed data directories.
+    """
     cluster, instance, source = planned.cluster, planned.instance, servers.machine(planned.node)
 
     async def stop() -> None:
@@ -218,7 +223,10 @@ def describe_hand_back(servers: Servers, planned: HandBack, number: int, progres
 async def stop_around_servers(
     servers: Servers, cluster: Cluster, check_primaries: Callable[[], Awaitable[None]], note: Note
 ) -> None:
-    """Stop the stack for good while the servers keep running; ``check_primaries`` raises if a role has changed."""
+    """Stop Pacemaker or Patroni for good, through maintenance mode, while PostgreSQL keeps running.
+
+    ``check_primaries`` is called before and after, and raises if a role has changed.
+    """
     state = await observe_for_decision(servers, cluster)
     if any(node.online for node in state.nodes):
         if not state.maintenance or all(node.online for node in state.nodes):
@@ -268,7 +276,7 @@ async def _clear_node(servers: Servers, planned: HandBack, name: str, change: in
 
 
 async def _drop_objects(servers: Servers, planned: HandBack) -> None:
-    """Drop the cluster's slots, the roles that carry its mark, and the heartbeat's database."""
+    """Drop the slots, roles and heartbeat database that the cluster has added to the original standalone server."""
     cluster, instance = planned.cluster, planned.instance
     inherited_slots = {*planned.record.slots, *(planned.record.replicas[node].slot for node in planned.replicas)}
     names = ",".join(_list_node_slots(planned) - inherited_slots)

@@ -31,7 +31,9 @@ from tuchanka.topology.types import Cluster
 
 
 async def hand_over(deployment: Deployment, instance: Instance, progress: Progress) -> None:
-    """Give the single server its standbys, and restart it with the cluster's configuration; no stack runs yet.
+    """Give a standalone server its standbys, and restart it once with the cluster's configuration.
+
+    Pacemaker or Patroni does not run yet. After an interruption, this resumes where it stopped.
 
     Raises:
         TuchankaError: a step has failed; the server serves, with its own configuration or with the cluster's.
@@ -79,7 +81,11 @@ async def _read_unchanged(deployment: Deployment, instance: Instance, record: In
 
 
 async def _prepare(deployment: Deployment, instance: Instance, record: Inheritance) -> SingleServer:
-    """Equip and test the nodes, admit their replication, and retain WAL; return the single server's state."""
+    """Prepare a standalone server and its future standbys for the copy, and return the server's current state.
+
+    The nodes get its credentials and dependencies, and test the cluster's configuration. The server admits their
+    replication, and retains WAL. ``record`` is the server's configuration as planned; a change since then raises.
+    """
     server, others = await _read_unchanged(deployment, instance, record), access.list_standbys(instance)
     await together(*(copy_credentials(deployment, str(instance.data_from), node) for node in others))
     for obstacle in await compare_other_nodes(deployment, instance, server, is_installed=True):

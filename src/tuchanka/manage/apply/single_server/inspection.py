@@ -46,9 +46,10 @@ class Sources:
 async def read_source(
     topology: Topology, instance: Instance, replicas: Mapping[str, NodeReplica], prefixed_cluster: str
 ) -> tuple[SingleServer, Inheritance]:
-    """Return the ``data_from`` server and what the instance would inherit from it; raise if it can't be read.
+    """Read the standalone server on ``data_from``; return it and the record of what the instance inherits.
 
-    The record keeps ``replicas`` and ``prefixed_cluster`` as given, and omits the slots of those replicas.
+    The record includes ``replicas`` (node → existing replica) without their slots, and ``prefixed_cluster``, the
+    cluster whose role names get a prefix, if any. This raises if the server can't be read.
     """
     cluster = topology.cluster_with_instance(instance.name)
     server = await read_single_server(
@@ -63,7 +64,11 @@ async def read_source(
 async def _read_replicas(
     deployment: Deployment, instance: Instance, earlier: Inheritance | None
 ) -> tuple[dict[str, SingleServer], dict[str, NodeReplica]]:
-    """Return node → replica that runs on the instance's port, and node → record, also of those taken over."""
+    """Read the existing replicas of a standalone server on the instance's other nodes.
+
+    Return node → the replica's state, and node → its name and slot. A replica that is already taken over is only in
+    the second mapping, with its entry from the ``earlier`` record.
+    """
     servers, records = {}, {}
     for node in list_standbys(instance):
         machine = server_of(deployment.topology, node)
@@ -77,7 +82,10 @@ async def _read_replicas(
 
 
 async def read_sources(deployment: Deployment, existing: Collection[str]) -> Sources:
-    """Read the single servers of the instances that are not ``existing``, unless they are handed over already."""
+    """Read the standalone servers (``data_from``) that new instances take over, with their replicas.
+
+    Instances that are ``existing`` or already handed over keep their stored records. Errors become obstacles.
+    """
     topology = deployment.topology
     servers, records, obstacles = {}, read_inheritance(deployment.folder), []
     replicas = {}
@@ -108,7 +116,10 @@ async def read_sources(deployment: Deployment, existing: Collection[str]) -> Sou
 
 
 async def add_takeovers(deployment: Deployment, sources: Sources, plan: Plan) -> Plan:
-    """Return the plan with what happens to the single servers; the deployment's topology has inherited from them."""
+    """Return the plan with the takeover of each standalone server in ``sources``, its obstacles and warnings.
+
+    The deployment's topology must already include the settings that it inherits from these servers.
+    """
     topology, obstacles, warnings = deployment.topology, [*sources.obstacles], list[Problem]()
     takeovers = []
     for name, server in sources.servers.items():
@@ -147,6 +158,7 @@ async def add_takeovers(deployment: Deployment, sources: Sources, plan: Plan) ->
 def _describe_takeover(
     topology: Topology, instance: Instance, node: str, server: SingleServer, unchanged: tuple[str, ...]
 ) -> Takeover:
+    """Return the plan's entry for a server that joins the cluster: the ``unchanged`` lines, and changed settings."""
     changed = (
         f"{change.name}: {change.current or 'unset'} → {change.becomes or 'unset'} ({change.reason})"
         for change in list_changes(server, instance, outside_replicas.derive_settings(topology, instance, node))
@@ -155,6 +167,7 @@ def _describe_takeover(
 
 
 def _describe_kept(instance: Instance, server: SingleServer, record: Inheritance) -> Iterator[str]:
+    """Yield the plan's lines on what a standalone server keeps when it becomes a cluster: data, settings, slots."""
     inherited = instance.inherited.settings if instance.inherited else {}
     lists: dict[str, Iterable[str]] = {
         "data directory": (server.data,),
@@ -171,7 +184,10 @@ def _describe_kept(instance: Instance, server: SingleServer, record: Inheritance
 async def compare_other_nodes(
     deployment: Deployment, instance: Instance, server: SingleServer, *, is_installed: bool
 ) -> list[Problem]:
-    """Return what keeps the instance's other nodes from taking a copy of the server, or from serving it."""
+    """Return what keeps the instance's other nodes from copying the standalone ``server``, or from serving it.
+
+    Their free space is checked only before they are installed (``is_installed``).
+    """
     checks = conflicts.list_node_checks(deployment.topology, instance, server)
 
     async def read_facts(node: str) -> dict[str, str]:

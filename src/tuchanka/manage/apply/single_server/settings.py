@@ -56,7 +56,10 @@ class SettingChange:
 
 
 def derive_inheritance(server: SingleServer, instance: Instance, *, needs_hints: bool) -> Inheritance:
-    """Return what the instance keeps of the server; ``needs_hints``: its stack turns ``wal_log_hints`` on."""
+    """Return the settings, rules, slots and packages that an instance inherits from a standalone server.
+
+    Values are raised to the cluster's minimums. ``needs_hints`` says that the stack turns ``wal_log_hints`` on.
+    """
     settings = {name: server.running[name] for name in UNSIZED}  # nothing is sized anew
     settings |= {name: value for name, value in server.configured.items() if _is_kept(server, name)}
     for name, least in MINIMUMS.items():
@@ -133,5 +136,6 @@ def list_changes(server: SingleServer, instance: Instance, rendered: Mapping[str
 
 
 def _mask(name: str, value: str) -> str:
+    """Return a parameter's value for display: ``*`` if the parameter may hold a secret, else with secrets masked."""
     is_secret = name.endswith(("_conninfo", "_command")) or SECRET_PARAMETER.search(name)
     return "*" if value and is_secret else mask_secrets(value)

@@ -35,12 +35,15 @@ sync "$1" "${1%/*}"
 
 
 def record_copy(deployment: Deployment, instance: Instance, node: str) -> None:
-    """Record that the node's data directory is a copy of the single server from now on."""
+    """Record that the node's data directory is our copy of the standalone server, which we may stop or delete."""
     changes.record_note(deployment.path, "copy", f"{instance.name}.{node}", instance.paths.data)
 
 
 def is_copy_begun(deployment: Deployment, instance: Instance, node: str) -> bool:
-    """Say whether the node's data directory is such a copy; no other directory is ever stopped or deleted here."""
+    """Say whether the node's data directory is recorded as our copy of the standalone server (``data_from``).
+
+    No other directory is ever stopped or deleted during the takeover.
+    """
     noted = changes.read_note(deployment.path, "copy", f"{instance.name}.{node}")
     return node != instance.data_from and noted == instance.paths.data
 
@@ -63,6 +66,7 @@ async def refuse_other_data(deployment: Deployment, instance: Instance, node: st
 
 
 async def _is_half_deleted(machine: Node, instance: Instance) -> bool:
+    """Say whether a deletion of the instance's data directory was interrupted, which leaves a marker file."""
     return not (await machine.run(["test", "-e", f"{instance.paths.data}/deleted"], check=False)).status
 
 
@@ -76,7 +80,10 @@ async def end_following(machine: Node, instance: Instance) -> None:
 async def make_standby(
     deployment: Deployment, instance: Instance, node: str, overruled: list[str], progress: Progress
 ) -> None:
-    """Copy the server to a node unless a copy is there, start the copy, and wait until it has caught up.
+    """Make a node a standby of the standalone server: copy the data if needed, start it, and let it catch up.
+
+    An existing replica is reused, and a copy that lacks WAL is taken again. The ``overruled`` parameters are removed
+    from the standby's postgresql.auto.conf.
 
     Raises:
         DeploymentError, DeadlineExceeded: the node is refused, or its copy doesn't follow the server.
@@ -107,6 +114,7 @@ async def make_standby(
 
 
 async def _copy(deployment: Deployment, instance: Instance, node: str, note: Note) -> None:
+    """Take a base backup of the standalone server on a node that has no copy yet; refuse foreign data there."""
     machine, paths, source = deployment.machine(node), instance.paths, str(instance.data_from)
     address = str(deployment.topology.machine(source).address)
     await wait_for_work(machine, paths, note)
@@ -125,6 +133,10 @@ async def _copy(deployment: Deployment, instance: Instance, node: str, note: Not
 async def _follow(
     deployment: Deployment, instance: Instance, node: str, overruled: list[str], progress: Progress
 ) -> None:
+    """Run the node's copy as a standby of the standalone server, and wait until it has caught up.
+
+    The ``overruled`` parameters are removed from its postgresql.auto.conf.
+    """
     machine, paths, topology = deployment.machine(node), instance.paths, deployment.topology
     with progress.step("catch up", node) as note:
         source = (
@@ -180,6 +192,7 @@ async def wait_caught_up(deployment: Deployment, instance: Instance, node: str, 
 
 
 async def _read_replayed(deployment: Deployment, instance: Instance, node: str) -> str:
+    """Return the last LSN that the node's server has replayed; ``0/0`` if there is none."""
     query = "select coalesce(pg_last_wal_replay_lsn(), '0/0');\n"
     return (
         await psql(deployment.machine(node), instance.port, query, programs=instance.paths.programs)
@@ -187,7 +200,7 @@ async def _read_replayed(deployment: Deployment, instance: Instance, node: str) 
 
 
 async def _lacks_wal(deployment: Deployment, instance: Instance, node: str) -> bool:
-    """Say whether the node runs a standby whose next WAL the server has removed."""
+    """Say whether the node runs a standby that needs WAL which its primary, the standalone server, has removed."""
     if await pg_ctl.port(deployment.machine(node), instance.paths) is None:
         return False
     replayed = await _read_replayed(deployment, instance, node)
