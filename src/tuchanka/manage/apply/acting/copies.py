@@ -55,7 +55,11 @@ async def refuse_occupied_directories(deployment: Deployment, instance: Instance
 
 
 async def clear_directories(deployment: Deployment, instance: Instance, change: int) -> None:
-    """Empty the directories of a new instance, and record that their content is incomplete from now on."""
+    """Empty the directories of a new instance, and record that their content is incomplete from now on.
+
+    Foreign files are refused. An earlier attempt's data is not deleted, but renamed with the number of this
+    ``change``.
+    """
     await refuse_occupied_directories(deployment, instance, instance.nodes)
     for machine in map(deployment.machine, instance.nodes):
         await pg_ctl.stop(machine, instance.paths, check=False)
@@ -76,7 +80,7 @@ async def fetch_copy(deployment: Deployment, instance: Instance, node: str, prim
 
 
 async def set_data_aside(machine: Node, paths: InstancePaths, change: int) -> None:
-    """Rename a copy's data directory, if it exists; refuse that while a server runs in the directory."""
+    """Rename a data directory, if it has data, to ``DATA.kept-CHANGE``; refuse that while a server runs in it."""
     if await pg_ctl.port(machine, paths) is not None:
         raise DeploymentError(
             f"a server still runs on {paths.data}", where=machine.name, hint="stop that server, and run apply again"

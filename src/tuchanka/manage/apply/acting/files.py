@@ -35,9 +35,10 @@ async def write_files(
 
 
 async def replace_in_force(machine: Node, topology: Topology, paths: Collection[str]) -> None:
-    """Replace files that a running stack uses, all at once, while guard scripts keep the stack from using them.
+    """Update files that the running Pacemaker or Patroni uses, all at once, and record this tuchanka version.
 
-    The machine completes that even if the caller is killed.
+    Each file's guard script keeps the stack from using it meanwhile. The machine finishes even if the caller is
+    killed.
     """
     guards = dict.fromkeys(find_impact(topology, machine.name, path).guard for path in paths)
     script = "".join((*guards, await _stage(machine, topology, paths, {})))
@@ -46,9 +47,10 @@ async def replace_in_force(machine: Node, topology: Topology, paths: Collection[
 
 
 async def _stage(machine: Node, topology: Topology, paths: Collection[str], secrets: Mapping[str, File]) -> str:
-    """Put the new files beside the old ones, and return the script that exchanges them.
+    """Upload the new versions of ``paths`` beside the old files; return the script that swaps them in.
 
-    All are flushed first and then renamed, so that a power loss is unlikely to leave a mixture.
+    The script backs up the old files, and deletes those that are neither rendered nor among the ``secrets``. All are
+    flushed first and then renamed, so that a power loss is unlikely to leave a mixture.
     """
     wanted = {**render_wanted(machine.name, topology, (), {}).files, **secrets}
     files = {path: wanted[path] for path in paths if path in wanted}
@@ -80,7 +82,11 @@ async def _stage(machine: Node, topology: Topology, paths: Collection[str], secr
 async def activate_files(
     machine: Node, topology: Topology, paths: Collection[str], *, together: bool = False
 ) -> None:
-    """Run the commands that activate written files; with ``together``, only those that all nodes must run first."""
+    """Run the commands, such as reloads, that make the newly written ``paths`` take effect on a machine.
+
+    With ``together``, run instead the preceding commands, which need the files on all nodes, as Corosync's reload
+    does.
+    """
     if any(path.startswith(LINK) for path in paths):  # every program has changed
         files = machine_files(topology, machine.name)
         paths = [*paths, *(path for path, file in files.items() if file.content.startswith(LAUNCHER))]

@@ -62,7 +62,7 @@ def _map_nodes(deployment: Lab | Servers) -> dict[str, Node]:
 
 
 async def record_directories(machine: Node, paths: InstancePaths) -> None:
-    """Record an instance's custom directories on a machine, so that data set aside there can be found later."""
+    """Record an instance's non-default directories on a machine, so that data renamed there can be found later."""
     if paths.found:
         await machine.run(["sh", "-ec", APPEND, RECORD, json.dumps(asdict(paths))])
 
@@ -92,7 +92,11 @@ async def find_leftovers(deployment: Lab | Servers) -> Leftovers:
 
 
 async def delete_leftovers(deployment: Lab | Servers, leftovers: Leftovers, progress: Progress) -> None:
-    """Delete set-aside data with its tablespaces, and a lab's removed machines; refuse data with a live server."""
+    """Delete the data directories that ``apply`` has renamed, with their tablespaces, and a lab's removed machines.
+
+    Data with a running server is refused. The records of removed machines are cleared, except for unreachable
+    machines.
+    """
     nodes = _map_nodes(deployment)
     for copy in leftovers.copies:
         with progress.step("forget", copy.machine):

@@ -50,7 +50,7 @@ REMOVE_PACKAGE = f"rm -rf {PROGRAMS_HOME}/node {PROGRAMS_HOME}/versions\n"
 
 
 async def install_machines(deployment: Deployment, names: Sequence[str], progress: Progress) -> None:
-    """Install the packages, files and secrets of their roles on bare machines.
+    """Install the packages, files and secrets that these new or wiped machines need for their roles.
 
     A lab first creates its new machines, and installs them with a snapshot of each stage. Servers, and lab machines
     that have lost their installation, are installed in place.
@@ -117,6 +117,8 @@ async def create_cluster(deployment: Deployment, cluster: Cluster, change: int, 
     The stack's ``setup`` is the same for labs and servers. Only its surroundings differ: a lab undoes an interrupted
     setup by a rollback, but a server has no snapshot and may hold its owner's data, so its directories are checked
     and set aside. A lab's network can't reach a real fencing device, so only servers query theirs.
+
+    ``change`` is the number of this ``apply``, which goes into the names of the directories that are set aside.
 
     Raises:
         DeploymentError: a data directory isn't empty, or a fencing device doesn't say that its node is on.
@@ -208,7 +210,11 @@ async def add_packages(topology: Topology, machine: Node) -> None:
 async def change_services(
     deployment: Deployment, earlier: Sequence[Deployment], name: str, paths: Collection[str]
 ) -> None:
-    """Install the packages, secrets and units of a running machine's new role, write ``paths``, stop old units."""
+    """Bring the optional services of a running machine, such as proxies or backups, in line with the topology.
+
+    This installs their packages and secrets, writes ``paths``, starts their units, and stops those that only the
+    ``earlier`` deployments had.
+    """
     topology, machine = deployment.topology, deployment.machine(name)
     await add_packages(topology, machine)
     await carry_hosting_packages(deployment, machine)
@@ -259,7 +265,7 @@ async def retire_node(deployment: Deployment, name: str, change: int) -> None:
 
 
 async def retire_service_machine(deployment: Deployment, name: str) -> None:
-    """Remove tuchanka's files from a former machine for services, and the earlier copies of its secrets."""
+    """Uninstall a removed replica or auxiliary machine, such as a proxy host, with the backups of its secrets."""
     changes.record_note(deployment.path, "machine", name, changes.BEGUN)
     await stop_services(deployment, name)
     await remove_installation(deployment, name)
@@ -267,7 +273,10 @@ async def retire_service_machine(deployment: Deployment, name: str) -> None:
 
 
 async def retire_witness(deployment: Deployment, name: str) -> None:
-    """Remove the deployment's services from a former witness, which may vote for other deployments."""
+    """Remove this deployment's backup server, observer, routes and proxies from a former witness.
+
+    Its quorum daemon is not touched, since it may vote for other deployments.
+    """
     topology, machine = deployment.topology, deployment.machine(name)
     changes.record_note(deployment.path, "machine", name, changes.BEGUN)
     if repository.is_repository_host(topology, name):
@@ -286,7 +295,7 @@ async def retire_witness(deployment: Deployment, name: str) -> None:
 
 
 async def stop_services(deployment: Deployment, name: str) -> None:
-    """Stop and disable the units of a machine's services."""
+    """Stop and disable the systemd units of a machine's optional services, such as proxies or backups."""
     if units := registry.units(deployment.topology, name):
         await deployment.machine(name).run(["systemctl", "disable", "--quiet", "--now", *units], check=False)
 

@@ -19,7 +19,7 @@ from tuchanka.topology.types import Cluster
 
 
 async def has_lost_voter(deployment: Deployment, cluster: Cluster) -> bool:
-    """Say whether a node or the witness is blank, or not completely rebuilt; a silent machine is neither."""
+    """Say whether a node or the witness has been wiped, or is half reinstalled; an unreachable one doesn't count."""
 
     async def is_lost(name: str) -> bool:
         if changes.read_note(deployment.path, "machine", name) == changes.BEGUN:
@@ -36,7 +36,10 @@ async def has_lost_voter(deployment: Deployment, cluster: Cluster) -> bool:
 
 
 async def install_node(deployment: Lab | Servers, name: str, rebuild: Rebuild, progress: Progress) -> None:
-    """Install a node that was lost during a change; even an early reboot finds the files that ``rebuild`` chose."""
+    """Reinstall a node that was wiped during an unfinished change, with the configuration chosen in ``rebuild``.
+
+    The chosen files are there from the start, so even an early reboot finds them.
+    """
     deployment, joint_files = with_topology(deployment, rebuild.topology), machine_files(rebuild.joint_topology, name)
     topology, machine = deployment.topology, deployment.machine(name)
     changes.record_note(deployment.path, "machine", name, changes.BEGUN)
@@ -49,7 +52,10 @@ async def install_node(deployment: Lab | Servers, name: str, rebuild: Rebuild, p
 
 
 async def align_nodes(deployment: Deployment, rebuild: Rebuild) -> None:
-    """Write and reload the files that all nodes reload together; an interrupted run may have missed the reload."""
+    """Write files such as corosync.conf on all nodes as ``rebuild`` has chosen them, and reload them together.
+
+    The reload is unconditional, since an interrupted run may have missed it.
+    """
     topology, paths = rebuild.joint_topology, rebuild.joint_paths
     await together(*(write_files(node, topology, paths) for node in deployment.nodes(rebuild.cluster)))
     for node in (await stack_of(rebuild.cluster).observe(deployment, rebuild.cluster)).nodes:

@@ -39,7 +39,11 @@ async def update_replicas(deployment: Lab | Servers, names: Iterable[str], progr
 
 
 async def _update_replica(deployment: Lab | Servers, name: str, note: Note) -> None:
-    """Install a replica's machine if necessary, write the files that differ, and request its missing copies."""
+    """Install a replica's machine if necessary, write the files that differ, and request its missing copies.
+
+    The keeper is the replica's daemon that restores and runs each copy. The marker file ``COMPLETE`` is absent during
+    an update, so that an interrupted update is repeated.
+    """
     topology, machine = deployment.topology, deployment.machine(name)
     cluster, secrets = topology.find_replica(name)[0], machines.all_secrets(deployment, name)
     old_settings = await keepers.read_mark(machine, files.SETTINGS)
