@@ -125,9 +125,10 @@ async def apply_topology(
     options: Words,
     progress: Progress,
 ) -> Outcome:
-    """Take the steps while the heartbeat runs, then record the topology and its ``text`` as applied.
+    """Carry out the ``work`` while measuring write downtime, then record the topology and its ``text`` as applied.
 
-    ``options`` are those that the command needs again to resume.
+    Return the plan of what still differs, and each instance's outage. ``options`` are the command-line options that a
+    resumed run needs again.
 
     Raises:
         TuchankaError: a step failed; the deployment's topology is the old one still.
@@ -166,7 +167,11 @@ def describe_apply(
     progress: Progress,
     report: Callable[[dict[str, Gap]], object],
 ) -> Procedure:
-    """Build the resumable procedure that takes the steps; ``report`` gets each instance's measured write outage."""
+    """Build the resumable procedure that takes the steps; ``report`` gets each instance's measured write outage.
+
+    Its tasks prepare the machines, take the steps of ``work``, wait for health, record the ``change`` as applied, and
+    update the replicas. ``options`` are the command-line options that a resumed run needs again.
+    """
     deployment, stable = transition.deployment, transition.stable
     context = Context(transition, plan, work, progress, change.number)
 
@@ -231,7 +236,7 @@ async def _open_firewalls(
 
 
 def _begin_change(deployment: Deployment, topology: Topology, text: str, plan: Plan, work: Work) -> ApplyRun:
-    """Record what is about to change, before any machine is touched."""
+    """Record and return a new run of ``apply`` for the topology and its ``text``, before any machine is touched."""
     others = (f"{difference.where}: {difference.subject}" for difference in work.taken if not difference.asked)
     installed = (f"{name}: installed" for name in plan.bare)
     of_steps = (entry for step in work.steps for entry in step.list_log_entries())

@@ -46,7 +46,11 @@ def begin_change(folder: Path, what: Iterable[str], topology: str) -> ApplyRun:
 
 
 def record_outcome(folder: Path, change: ApplyRun, outcome: str) -> None:
-    """Record the outcome of the latest run. A run that is done moves to the log, with the runs that it completes."""
+    """Record the ``outcome`` of the run ``change`` of ``apply`` in the deployment's state ``folder``.
+
+    On ``DONE``, it and all unfinished runs move to the permanent log, and its watchdog factors are recorded as
+    applied.
+    """
     entry = read_entry(folder, ApplyEntry())
     runs = (*(run for run in entry.runs if run.number != change.number), replace(change, outcome=outcome))
     if outcome != DONE:
@@ -65,7 +69,11 @@ def read_unfinished_changes(folder: Path) -> list[ApplyRun]:
 
 
 def read_unfinished_texts(deployment: Deployment) -> dict[str, Topology]:
-    """Return text → topology of the unfinished changes, except those overtaken by an upgrade or rollback."""
+    """Return TOML text → parsed topology for the interrupted or failed runs of ``apply``.
+
+    The last topology of each replaced node is included. A topology that ``apply`` could no longer reach, as after an
+    upgrade or a rollback, is left out.
+    """
     if isinstance(deployment, Servers) and not deployment.is_deployed:  # then all is made anew
         return {}
     texts = [change.topology for change in read_unfinished_changes(deployment.path)]
@@ -92,9 +100,10 @@ def parse_topology(deployment: Deployment, text: str) -> Topology:
 
 
 def inherit_timing(deployment: Deployment, topology: Topology) -> Topology:
-    """Return the topology with the deployment's recorded timeouts, watchdog factors, settings, OS and IDs.
+    """Return the topology with what the deployment has recorded and no topology file states.
 
-    On servers it also keeps the deployment's SSH settings: they are each administrator's own, and no change.
+    That is its timeouts, watchdog reset factors, inherited settings, disk sizes, OS family and node IDs. On servers
+    the deployment's SSH settings are kept, too: they are each administrator's own, and no change.
     """
     timeouts = deployment.folder.read_profiles().get(topology.profile, {})
     topology = with_recorded_inheritance(deployment.folder, with_recorded_sizes(deployment.path, topology))
@@ -158,7 +167,10 @@ def list_unstarted_clusters(deployment: Deployment) -> list[Cluster]:
 
 
 def record_note(folder: Path, kind: Noted, name: str, how_far: str) -> None:
-    """Record how far a machine, cluster or instance has been created; an empty value clears the record."""
+    """Record a progress note by which an interrupted ``apply`` resumes; an empty ``how_far`` deletes the note.
+
+    ``kind`` and ``name`` say what it is about, such as a machine. ``folder`` is the deployment's state folder.
+    """
     entry = read_entry(folder, ApplyEntry())
     of_kind = {noted: text for noted, text in {**entry.notes.get(kind, {}), name: how_far}.items() if text}
     notes = {**entry.notes, kind: of_kind}
@@ -188,7 +200,7 @@ def list_existing_instances(deployment: Deployment) -> set[str]:
 
 
 def drop_notes(folder: Path) -> None:
-    """Delete the notes of a change that has ended."""
+    """Delete the progress notes by which an interrupted ``apply`` resumes, once its change has ended."""
     write_entry(folder, replace(read_entry(folder, ApplyEntry()), notes={}))
 
 

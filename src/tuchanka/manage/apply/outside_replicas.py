@@ -48,8 +48,8 @@ async def find_replicas(
 ) -> list[str]:
     """Describe each physical replica that follows a server on these nodes, but is not in the topology.
 
-    ``joining`` maps each node whose replica becomes a standby to the application name of that replica.
-    An inherited slot that keeps WAL without a client stands for a replica that is away.
+    ``joining`` maps each node whose replica becomes a standby to that replica's application name; these are left out.
+    An inactive slot from before the takeover that retains WAL counts as a disconnected replica.
     """
     query = REPLICAS.format(
         role=literal(instance.paths.replicator),
@@ -70,7 +70,10 @@ async def find_replicas(
 def check_limits(
     instance: Instance, replicas: Sequence[str], running: Mapping[str, str], wanted: Mapping[str, str]
 ) -> Iterator[Problem]:
-    """Yield an obstacle for each rising limit, such as max_connections, that would stop outside replicas. Pure."""
+    """Yield an obstacle for each rising limit, such as max_connections, that would stop unmanaged ``replicas``.
+
+    ``running`` and ``wanted`` are the primary's current and new settings. Pure.
+    """
     wanted = DEFAULTS | {**wanted}
     raised = [name for name in AT_LEAST if amount(wanted[name], "", whole=True) > int(running[name])]
     return _report_raised(instance, replicas, raised, wanted)
@@ -117,4 +120,5 @@ def _report_raised(
 
 
 def _format_array(words: Iterable[str]) -> str:
+    """Return the words as an SQL ``text[]`` expression."""
     return f"array[{','.join(map(literal, words))}]::text[]"

@@ -85,7 +85,7 @@ async def _refuse_foreign_data(context: Context, new_copies: Sequence[Copy]) -> 
 
 
 def _list_supplied_machines(work: Work) -> set[str]:
-    """Return the machines that get missing requirements, and so can't be checked for them beforehand."""
+    """Return the machines on which the work installs required packages, locales or files; prechecks skip those."""
     return {step.machine for step in select_steps(work.steps, InstallRequirements)}
 
 
@@ -120,7 +120,7 @@ async def _check_certificates(context: Context) -> None:
 
 
 def _list_equipped_machines(context: Context) -> set[str]:
-    """Return the machines that get packages and secrets: bare machines, and those with new services."""
+    """Return the machines that get packages and secrets: uninstalled ones, and those whose services change."""
     return {*context.plan.bare, *(step.machine for step in select_steps(context.work.steps, ChangeServices))}
 
 
@@ -159,7 +159,7 @@ async def try_network(context: Context, *, are_firewalls_open: bool) -> None:
 
 
 async def _check_packages(context: Context) -> None:
-    """Check that all packages are available. Only the machines of new clusters need the minimum versions."""
+    """Raise unless the machines that get packages can install them; only new clusters need the minimum versions."""
     deployment, topology, system = (
         context.deployment,
         context.deployment.topology,

@@ -46,7 +46,10 @@ END_STRANGERS = """select pg_terminate_backend(pid) from pg_stat_activity
 
 
 def check_rotation(deployment: Deployment, kinds: Collection[Renewable]) -> None:
-    """Refuse to replace the certificates before the clients could get the new CA."""
+    """Refuse ``--renew keys`` before a new CA exists that clients could have been given.
+
+    It is allowed together with ``--renew authority``, and to resume a rotation.
+    """
     if (
         Renewable.KEYS not in kinds
         or Renewable.AUTHORITY in kinds
@@ -60,7 +63,10 @@ def check_rotation(deployment: Deployment, kinds: Collection[Renewable]) -> None
 
 
 def find_rest(deployment: Deployment, clusters: tuple[str, ...]) -> OpenChange | None:
-    """Return the open change that waits for ``--renew keys`` while two CAs are trusted; otherwise ``None``."""
+    """Return the unfinished half of a CA rotation, for ``status`` to show; ``None`` unless two CAs are trusted.
+
+    The user completes it with ``apply --renew keys``.
+    """
     if authorities.has_two_authorities(deployment.folder, deployment.topology):
         return OpenChange(RotationEntry.SUBJECT, clusters, ("apply", "--renew", "keys"), holds=HOLDS, state="waiting")
     return None
@@ -73,7 +79,11 @@ def list_tasks(
     replicas: Collection[str],
     progress: Progress,
 ) -> list[Task]:
-    """Return the tasks that add a CA (``AUTHORITY``) or move to it (``KEYS``); of replicas, only ``replicas``."""
+    """Return the resumable tasks of one half of a CA rotation in these clusters, and on the named ``replicas``.
+
+    ``AUTHORITY`` has all machines trust a new CA beside the old CA. ``KEYS`` issues new certificates, ends the trust
+    in the old CA, renews the witness's keys, and ends outside sessions of tuchanka's roles.
+    """
     folder, topology = deployment.folder, deployment.topology
 
     async def distribute() -> None:
