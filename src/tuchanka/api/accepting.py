@@ -58,7 +58,7 @@ def check_disposable(call: Call, *, cleans_up: bool) -> Topology:
 
 
 def list_steps(call: Call, reviewer: Reviewer, *, cleans_up: bool) -> Iterator[Step]:
-    """Yield the steps for the call's topology, in their order."""
+    """Yield the acceptance test's steps in their order; ``cleans_up`` adds the removal of the deployment."""
     topology, _ = load_topology(call)
     deployed: dict[str, clean_up.Identity] = {}
 
@@ -146,6 +146,7 @@ def _check_plan(call: Call) -> StepOutcome:
 
 
 def _operate(call: Call, operation: Operation, subject: str) -> StepOutcome:
+    """Lock the servers, and run an acceptance test's operation on ``subject``: a cluster, instance or witness."""
     with lock_servers(call) as servers, call.frontend.show_progress() as progress:
         return run(operation(servers, subject, progress))
 

@@ -59,7 +59,7 @@ class ApplyOptions:
     revert: bool = False
 
     def format_repeated(self) -> tuple[str, ...]:
-        """Return the options that the command needs again after an interruption."""
+        """Return the command-line options with which an interrupted ``apply`` has to be repeated."""
         renewed = (word for kind in self.renew for word in ("--renew", str(kind)))
         return *["--take-over"] * self.take_over, *["--prune"] * self.prune, *renewed
 
@@ -87,7 +87,7 @@ class ApplyResult:
 
     @property
     def gaps(self) -> Mapping[str, Gap]:
-        """The downtime of each instance that was measured."""
+        """Instance → the downtime that was measured during the change; empty if nothing was changed."""
         return self.outcome.gaps if self.outcome else {}
 
     def list_uncompared(self) -> list[str]:
@@ -100,7 +100,10 @@ class ApplyResult:
 def apply_changes(
     call: Call, topology: Topology, text: str, options: ApplyOptions, reviewer: Reviewer
 ) -> ApplyResult:
-    """Change the call's deployment to match its topology, under the lock and with the reviewer's consent.
+    """Lock the call's deployment, and change it to ``topology`` (parsed from ``text``) if the reviewer agrees.
+
+    Further plans follow if the first only rebuilds or updates machines, or postpones the watchdogs' timeouts. Return
+    the first plan, the remaining differences, and the outcome, which is ``None`` if nothing was changed.
 
     Raises:
         DeploymentError: the change is unsafe or unsupported, or a step has failed.
@@ -118,27 +121,30 @@ def apply_changes(
         change = _Change(call, reviewer, deployment, inherit_timing(deployment, topology), text)
         with call.frontend.show_progress() as progress:
             run(settle_earlier_change(deployment, progress, only_wait=options.dry_run))
-        found, work, outcome = change.apply_once(options)
-        latest = found
+        survey, work, outcome = change.apply_once(options)
+        latest = survey
         if outcome and work.is_partial:
-            latest, _, last = change.apply_once(options)
-            outcome = last or outcome
+            latest, _, later = change.apply_once(options)
+            outcome = later or outcome
         if outcome and latest.is_postponed and not options.renew:
-            *_, last = replace(change, deployment=deployment.at(latest.topology)).apply_once(options)
-            outcome = Outcome(last.plan, _pick_worst_gaps(outcome.gaps, last.gaps)) if last else outcome
+            *_, later = replace(change, deployment=deployment.at(latest.topology)).apply_once(options)
+            outcome = Outcome(later.plan, _pick_worst_gaps(outcome.gaps, later.gaps)) if later else outcome
         if not options.dry_run:
-            run(verify_replication(deployment.at(found.topology), outcome.plan if outcome else found.plan))
-        if not options.dry_run and found.plan.replicas and not outcome:
+            run(verify_replication(deployment.at(survey.topology), outcome.plan if outcome else survey.plan))
+        if not options.dry_run and survey.plan.replicas and not outcome:
             with call.frontend.show_progress() as progress:
-                run(update_replicas(with_topology(deployment, found.topology), found.plan.replicas, progress))
+                run(update_replicas(with_topology(deployment, survey.topology), survey.plan.replicas, progress))
     left = outcome.plan.differences if outcome else work.left
     return ApplyResult(
-        Proposal(found.topology, found.plan, (*work.steps, *list_replica_steps(found.plan))), left, outcome
+        Proposal(survey.topology, survey.plan, (*work.steps, *list_replica_steps(survey.plan))), left, outcome
     )
 
 
 def _recall_topology(call: Call, given: Topology, text: str, options: ApplyOptions) -> tuple[Topology, str]:
-    """Return the topology that an unfinished change was to apply, or that was applied last, and its text."""
+    """Return the topology and its text for ``--resume`` (an unfinished change's) or ``--revert`` (last applied).
+
+    ``--resume`` falls back to the last applied topology, or to the ``given`` one if nothing is deployed.
+    """
     if options.resume and options.revert:
         what = "--resume and --revert exclude each other"
         raise InputError(what, hint="pass one of them", code="conflicting-options")
@@ -183,7 +189,10 @@ def _review_plan[T](
 
 
 def _apply_to_adopted(call: Call, topology: Topology, options: ApplyOptions, reviewer: Reviewer) -> ApplyResult:
-    """Apply only timeouts and helper programs; an adopted cluster has no rehearsal and no record of the change."""
+    """Apply the topology's timeouts and tuchanka's node programs to a cluster that tuchanka did not deploy.
+
+    Such an adopted cluster has no rehearsal and no record of the change.
+    """
     if options.renew or options.measure_watchdogs or options.prune or options.take_over:
         what = "--renew, --prune, --take-over and --measure-watchdogs are not supported on an adopted cluster"
         raise InputError(what, where=topology.source, hint="omit these options", code="unsupported")
@@ -264,7 +273,11 @@ class _Change:
             return survey, work, run(apply_topology(deployment, topology, self.text, plan, work, repeated, progress))
 
     def _propose(self, options: ApplyOptions) -> tuple[tuple[Survey, Work, set[Loss]], Proposal, Sequence[str]]:
-        """Compare and plan; return the comparison with its work and losses, the plan, and the clusters to confirm."""
+        """Plan the change, and return the three values that ``_review_plan`` expects.
+
+        They are: the comparison with its steps and the logical slots that these lose; the plan to show; and the names
+        of the clusters that need a confirmation.
+        """
         survey = self._compare(options)
         if survey.plan.obstacles[1:]:  # ``decide_steps`` names only the first
             self.reviewer.show_plan(Proposal(survey.topology, survey.plan))
@@ -280,6 +293,7 @@ class _Change:
         return (survey, work, losses), Proposal(survey.topology, plan, (*work.steps, *last)), [*clusters]
 
     def _compare(self, options: ApplyOptions) -> Survey:
+        """Return how the deployment differs from the wanted topology, with the timeouts that its watchdogs need."""
         with self.call.frontend.show_progress() as progress, progress.step("compare", self.topology.name):
             return run(
                 plan_with_watchdogs(

@@ -19,17 +19,22 @@ class Frontend:
     """Receives progress, warnings and questions. This base class shows nothing and refuses every question."""
 
     def show_progress(self) -> AbstractContextManager[Progress]:
-        """Return the receiver of the steps inside a ``with`` block; questions are asked only outside of it."""
+        """Return a context manager that yields the progress display; this default shows nothing.
+
+        Questions are asked only outside of its block.
+        """
         return nullcontext(Silent())
 
     def warn(self, text: str) -> None:
-        """Report a problem that doesn't stop the call."""
+        """Show the user a problem that doesn't stop the call; this default does nothing."""
 
     def inform(self, text: str) -> None:
-        """Report an intermediate result."""
+        """Show the user an intermediate result; this default does nothing."""
 
     def confirm(self, action: str) -> None:
-        """Return only if the caller accepts an action that may lose data, such as "start prod with pg1's copy".
+        """Return only if the caller accepts an ``action`` that may lose data; this default always refuses.
+
+        An example of an action is "start prod with pg1's copy".
 
         Raises:
             NotConfirmed: the caller doesn't accept it.
@@ -37,7 +42,7 @@ class Frontend:
         raise NotConfirmed(f"this would {action}", hint="pass confirm=True to proceed")
 
     def become_root(self, purpose: str) -> None:
-        """Restart the program as root if that is possible; otherwise return."""
+        """Restart the program as root for this ``purpose`` if possible, or else return; this default returns."""
 
 
 @dataclass
@@ -65,7 +70,7 @@ class Call:
     knows_new_defaults: bool = False
 
     def allow_slow_machines(self) -> None:
-        """Wait for slow machines until the call ends, for as long as suits the command."""
+        """Extend the timeouts for slow machines until the call ends: briefly for reports, never for live views."""
         if self.command not in LIVE_VIEWS:
             stretches = STRETCHES[:1] if self.command in REPORTS else STRETCHES
             self.resources.enter_context(wait_for_slow_machines(stretches, self.frontend.inform))
@@ -79,7 +84,10 @@ class Call:
 
 
 def by_hand(text: str, *, managed: bool = False) -> str:
-    """Rewrite a message for an adopted cluster, for which only some commands work, or none unless it is managed."""
+    """Return a message with "fix that manually" in place of commands that an adopted cluster doesn't support.
+
+    An adopted cluster was not deployed by tuchanka; more commands work on it if it is ``managed``.
+    """
     commands = "up|fence|cluster" if managed else "restore|up|unstandby|maintenance|switchover|fence"
     text = text if managed else re.sub(r"'tuchanka logs [^']+'", "its journal", text)
     text = re.sub(r"^Pacemaker retries a failed server[^;]*; ", "", text)  # by a lab's failure-timeout

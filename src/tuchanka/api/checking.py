@@ -29,10 +29,11 @@ def check_topology(topology: Topology, *, is_change: bool = False) -> tuple[Prob
 
 
 def _predict_password_files(topology: Topology, *, is_change: bool) -> Topology:
-    """Return the topology for the path check: instances that may come from a single server own no ``.pgpass``.
+    """Return the topology for the check of path conflicts, with the role prefix that its instances may have.
 
+    An instance that was made of a single server has prefixed roles, and leaves ``.pgpass`` to that server's owner.
     Only the deployment's state knows that after ``data_from`` has been removed. This computer may lack the state, so
-    a change leaves the question to its plan.
+    with ``is_change`` all instances get the prefix, and the plan decides.
     """
     if not topology.on_servers or topology.adopted:
         return topology

@@ -52,22 +52,22 @@ class Output:
         return problem
 
     def show_status(self, seen: Seen) -> None:
-        """Show the observed clusters."""
+        """Show the observed clusters' states and problems; this default does nothing."""
 
     def show_plan(self, proposal: Proposal) -> None:
-        """Show the result of ``plan``."""
+        """Show the result of ``plan``; this default does nothing."""
 
     def show_applied(self, done: ApplyResult) -> None:
-        """Show the result of ``apply``."""
+        """Show the result of ``apply``; this default does nothing."""
 
     def show_switchover(self, done: Watched[Switch]) -> None:
-        """Show a switchover, before the wait for the former primary."""
+        """Show a switchover's result before the wait for the former primary; this default does nothing."""
 
     def announce_restore(self, steps: tuple[PlannedStep, ...]) -> None:
-        """Show the steps of a node's restore, if they are known before it starts."""
+        """Show the steps of a node's restore, if they are known before it starts; this default does nothing."""
 
     def show_restored(self, done: RestoreResult) -> None:
-        """Show the result of ``restore``."""
+        """Show the result of ``restore``; this default does nothing."""
 
 
 def open_for_command(call: Call, output: Output) -> Deployment:
@@ -117,7 +117,11 @@ class Deployment:
         confirm: bool | Callable[[str], bool] = False,
         max_rate: str | None = None,
     ) -> T:
-        """Return ``work(call)``: for a command directly, otherwise in a worker thread with a new call and a log."""
+        """Run an API method's ``work`` as the named ``command``, and return its result.
+
+        The command line supplies its own call context. Otherwise the work runs in a worker thread, with a new context
+        and a log; ``confirm`` then answers questions about data loss, and ``max_rate`` limits the transfer rate.
+        """
         if self._command is not None:
             return work(self._command)
         frontend = EventFrontend(self._on_event, confirm)
@@ -343,7 +347,7 @@ class _FunctionReviewer:
     accept: Callable[[results.Plan], bool] | None
 
     def show_plan(self, proposal: Proposal) -> None:
-        pass
+        pass  # an API caller gets the plan in its ``confirm`` function and in the result
 
     def confirm_plan(self, proposal: Proposal, clusters: Sequence[str], confirmed: Sequence[str]) -> bool:
         """Raise ``NotConfirmed`` unless all clusters are confirmed; return whether ``accept`` had to be asked."""
@@ -370,16 +374,19 @@ def _convert_instance(state: InstanceState) -> results.InstanceStatus:
 
 
 def _convert_gap(gap: Gap) -> results.Downtime:
+    """Return a measured outage as the public ``Downtime``; a duration is NaN if the measurement has stalled."""
     write_s = math.nan if "writes" in gap.unobserved else gap.write_s
     read_s = math.nan if "reads" in gap.unobserved else gap.read_s
     return results.Downtime(write_s, read_s, gap.acknowledged, gap.lost, gap.indeterminate)
 
 
 def _convert_difference(found: Difference) -> results.Difference:
+    """Return a plan's internal difference as the API's public ``Difference``."""
     return results.Difference(found.where, found.subject, found.origin, found.consequence, found.lines)
 
 
 def _convert_plan(proposal: Proposal) -> results.Plan:
+    """Return an internal plan as the API's public ``Plan``."""
     plan, topology = proposal.plan, proposal.topology
     return results.Plan(
         empty=plan.empty,

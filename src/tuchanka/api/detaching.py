@@ -56,7 +56,11 @@ def detach_replica(call: Call, name: str, review: Review, *, is_disaster: bool, 
 def _finish_interrupted(
     call: Call, servers: Servers, name: str, plan: Detachment, review: Review, *, is_disaster: bool
 ) -> Detachment:
-    """Finish a detach that has passed its point of no return; that needs only the replica."""
+    """If ``review`` accepts, finish a replica's promotion that has passed its point of no return.
+
+    That needs only the replica; unless ``is_disaster``, the old nodes are told. Return the plan, marked as
+    ``detached`` if it was carried out.
+    """
     if not review(plan):
         return plan
     with call.frontend.show_progress() as progress:
@@ -67,7 +71,7 @@ def _finish_interrupted(
 
 
 def _end_record(call: Call, cluster: str) -> None:
-    """Tell the old nodes that an interrupted detach is complete. The service no longer depends on them."""
+    """Record on the old nodes that an interrupted detach (a replica's takeover) is complete, or else only warn."""
     try:
         with without_login_retries(), lock_servers(call) as servers:
             run(end_stopping_changes(servers, [cluster]))
@@ -76,7 +80,10 @@ def _end_record(call: Call, cluster: str) -> None:
 
 
 def _hand_over(call: Call, replica: Servers, name: str, plan: Detachment, review: Review) -> Detachment:
-    """If ``review`` accepts the plan, stop the cluster, and promote the replica once it has all WAL."""
+    """If ``review`` accepts, stop the cluster for good and promote the replica ``name`` once it has all WAL.
+
+    Return the plan with its losses, marked as ``detached`` if it was carried out.
+    """
     with lock_servers(call) as servers:
         require_recent_nodes(call, servers)
         first = f"{plan.cluster}: stop the cluster for good", f"{name}: replay all WAL, so that no commit is lost"
@@ -89,7 +96,10 @@ def _hand_over(call: Call, replica: Servers, name: str, plan: Detachment, review
 
 
 def _abandon(call: Call, servers: Servers, name: str, plan: Detachment, review: Review, *, force: bool) -> Detachment:
-    """If ``review`` accepts the losses, promote the replica without the old nodes and without their lock."""
+    """If ``review`` accepts the losses, promote the replica ``name`` without the lost nodes and their lock.
+
+    Return the plan with its losses, marked as ``detached`` if it was carried out.
+    """
     with call.frontend.show_progress() as progress, progress.step("inspect", name) as note:
         plan = replace(plan, losses=run(disaster.check_disaster(servers, name, note, force=force)))
     if not review(plan):

@@ -40,6 +40,7 @@ def inject_fault(call: Call, name: str, target: str) -> None:
 
 
 async def _inject(lab: Lab, fault: Fault, target: str) -> None:
+    """Inject the fault into ``target``; a fault of a whole cluster is given its first instance's primary."""
     primary = None
     if fault.scope == "cluster":
         cluster = lab.topology.cluster(target)
@@ -57,6 +58,7 @@ def heal_faults(call: Call, target: str | None) -> None:
 
 
 async def _heal_everything(lab: Lab) -> None:
+    """Undo all faults in the lab, clear their record, and remove the test loads that failed tests have left."""
     await heal_all(lab)
     await forget_injected(lab)
     for cluster in lab.topology.clusters:

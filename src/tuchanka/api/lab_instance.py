@@ -45,9 +45,18 @@ class LabInstance(Failovers):
         return self._url
 
     def _begin(self, fault: str, cues: Cues) -> Future[Outage]:
+        """Start to inject and measure a fault in a thread on the host's network; return the future outage.
+
+        ``cues.in_effect`` tells the caller when the fault has taken effect.
+        """
         return self._outside.submit(self._measure, fault, find_real_fault(fault), cues)
 
     def _measure(self, name: str, fault: Fault, cues: Cues) -> Outage:
+        """Repair the cluster, inject the fault on the primary, and return the measured outage under this ``name``.
+
+        ``cues.in_effect`` is resolved after the injection, or for a cluster operation such as a switchover, before
+        it.
+        """
         self._repair()
         primary = self.deployment.status(self._cluster).get_instance(self._instance).primary
         if primary is None:
@@ -69,19 +78,20 @@ class LabInstance(Failovers):
         return Outage(name, judge_outage(fault, downtime.write_s), downtime.acknowledged, downtime.lost)
 
     def _repair(self) -> None:
+        """Make the cluster healthy again with ``up``, if a fault was injected since the last repair."""
         if self._is_disturbed:
             self.deployment.up(self._cluster, confirm=True)
             self._is_disturbed = False
 
 
 def judge_outage(fault: Fault, measured_s: float) -> float:
-    """Return the measured outage, or NaN if the fault has ended the primary and the heartbeat has missed that."""
+    """Return ``measured_s``, or NaN if it is 0 although the fault has killed the primary: the outage was missed."""
     ends_primary = fault in (find_real_fault("crash"), find_real_fault("silent"))
     return math.nan if ends_primary and not measured_s else measured_s
 
 
 def find_real_fault(name: str) -> Fault:
-    """Return the lab's fault that a pair's fault imitates, or the lab's fault of a node by its own name."""
+    """Return the lab's fault for ``crash``, ``silent``, ``switchover`` or a node fault's name; else raise."""
     if name in REAL_FAULTS:
         return CATALOGUE[REAL_FAULTS[name]]
     if name in FAULTS or find(CATALOGUE, name).scope != "node":
@@ -120,9 +130,9 @@ def open_lab_instance(
         outside.submit(int).result()  # its thread starts now, and so stays in the host's network
         deployment.up(cluster.name, confirm=True)
         opened = open_lab(call)
-        found = cluster.instance(name)
-        endpoint = find_own_endpoint(described, found)
-        url = application_url(opened, found, endpoint.addresses, endpoint.port, endpoint.attributes, opened.path)
+        definition = cluster.instance(name)
+        endpoint = find_own_endpoint(described, definition)
+        url = application_url(opened, definition, endpoint.addresses, endpoint.port, endpoint.attributes, opened.path)
         result = LabInstance(deployment, cluster.name, name, url, outside)
         stack.callback(lambda: outside.submit(result._repair).result())  # noqa: SLF001 - this function is its constructor
         stack.enter_context(_enter_network(opened))
@@ -142,7 +152,10 @@ def _find_only_instance(call: Call, topology: Topology) -> str:
 
 @contextmanager
 def _take_turn(directory: Path) -> Iterator[None]:
-    """Wait until no other block uses the lab. The lab's own lock is held only while a call changes something."""
+    """Wait for an exclusive lock on the lab's directory and hold it in the block, so that tests take turns.
+
+    The lab's own lock is held only while a call changes something.
+    """
     directory.mkdir(0o755, parents=True, exist_ok=True)
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
@@ -160,9 +173,9 @@ def _enter_network(lab: Lab) -> Iterator[None]:
         with subprocess.Popen(lab.inside(["sh", "-c", "echo; cat"]), stdin=pipe, stdout=pipe) as client:
             if not client.stdout or not client.stdout.readline():
                 raise HostError("the lab's network can't be entered", hint="run 'tuchanka doctor'")
-            own, inside = Path("/proc/thread-self/ns/net"), Path(f"/proc/{client.pid}/ns/net")
-            if not own.samefile(inside):
-                previous = stack.enter_context(own.open("rb"))
+            current, inside = Path("/proc/thread-self/ns/net"), Path(f"/proc/{client.pid}/ns/net")
+            if not current.samefile(inside):
+                previous = stack.enter_context(current.open("rb"))
                 enter_network_namespace(inside)
                 stack.callback(enter_network_namespace, Path(f"/proc/self/fd/{previous.fileno()}"))
         yield

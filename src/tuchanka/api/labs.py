@@ -48,14 +48,14 @@ def bring_up_clusters(call: Call, names: Sequence[str] | None) -> None:
 
 
 async def _create_with_replicas(lab: Lab, clusters: tuple[Cluster, ...], progress: Progress) -> None:
-    """Create and start the clusters, end the journal's changes that a start ends, and update the replicas."""
+    """Create and start the lab's clusters, close unfinished changes that a start ends, and update the replicas."""
     await up.create_and_start(lab, clusters, progress, heal=heal_injected)
     await end_stopping_changes(lab, [cluster.name for cluster in clusters])
     await update_replicas(lab, [replica.name for cluster in clusters for replica in cluster.replicas], progress)
 
 
 def build_lab(call: Call, names: Sequence[str] | None, stages: Stages) -> None:
-    """Check the clusters' names, the topology and the host, and then run stages for these clusters of a lab."""
+    """Check the topology and the host, lock or create the lab, and run ``stages`` on the named clusters or all."""
     topology, _ = load_topology(call)
     refuse_servers(call, topology)
     clusters = select_clusters(topology, names)

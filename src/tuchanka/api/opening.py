@@ -132,7 +132,10 @@ def _load_given(call: Call) -> Topology:
 
 
 def _parse_file(call: Call, *, existing: bool = False) -> Topology:
-    """Parse the call's topology file, or the built-in topology if it names none."""
+    """Parse the call's topology file, or else the built-in one; ``existing`` accepts outdated settings.
+
+    The file's text, and whether it is adopted and managed, are cached in the call.
+    """
     if call.topology is None:
         return require_usable(load(None))
     if call.text is None:
@@ -200,6 +203,7 @@ def load_applied(folder: StateFolder) -> Topology:
 
 
 def _load_copy(folder: StateFolder) -> Topology:
+    """Return the state folder's last applied topology, completed with the values that the folder has recorded."""
     return as_applied(folder, require_usable(folder.load_topology()))
 
 
@@ -228,7 +232,10 @@ def require_root(call: Call, provider: str, purpose: str) -> None:
 
 
 def open_as_described(call: Call) -> Lab | Servers:
-    """Return the lab, or the servers as the topology file describes them, with the defaults that they have."""
+    """Return the lab, or the servers with the file's topology, applied or not; no lock is taken.
+
+    Keys that the file omits keep the defaults with which the servers were deployed.
+    """
     topology, _ = load_topology(call)
     if not topology.on_servers:
         return open_lab(call)
@@ -239,7 +246,10 @@ def open_as_described(call: Call) -> Lab | Servers:
 
 
 def open_as_deployed(call: Call, *, with_secrets: bool = False) -> Lab | Servers:
-    """Return the lab, or the servers as ``open_servers`` does; raise ``DeploymentError`` if undeployed."""
+    """Return the lab, or the servers with their last applied topology; raise ``DeploymentError`` if undeployed.
+
+    No lock is taken. ``with_secrets`` also fetches the servers' passwords and keys, into memory.
+    """
     topology, _ = load_topology(call)
     if not topology.on_servers:
         return open_lab(call)
@@ -259,9 +269,10 @@ def _require_deployed(call: Call, servers: Servers, wanted: Topology) -> Servers
 
 
 def open_servers(call: Call, hold: Hold | None = None, *, with_secrets: bool = False) -> Servers:
-    """Return the servers with the topology that was applied last, or before the first ``apply`` with the call's.
+    """Fetch the servers' state; return them with the last applied topology, or the call's if none was applied.
 
-    Without a ``hold``, the secrets and the topology's missing files are fetched only ``with_secrets``, into memory.
+    ``hold`` is the deployment's lock, which is taken here. Without it, the secrets and the topology's missing files
+    are fetched only ``with_secrets``, into memory.
 
     Raises:
         MachineError: no node answers.
@@ -419,7 +430,10 @@ def lock_lab(call: Call, *, create: bool = False) -> Iterator[Lab]:
 
 
 def require_recent_nodes(call: Call, deployment: Lab | Servers) -> None:
-    """Raise if nodes predate the previous release, unless the command ends a change that ``apply`` cannot end."""
+    """Raise if a node's programs predate the previous release, unless the command ends an unfinished change.
+
+    ``apply``, which updates the nodes, cannot end such a change.
+    """
     if deployment.topology.adopted or (call.command in {"move", "upgrade"} and moves.read_all(deployment.path)):
         return
     journal = read_journal(deployment.path)
@@ -430,19 +444,19 @@ def require_recent_nodes(call: Call, deployment: Lab | Servers) -> None:
 
 @contextmanager
 def _report_changes(call: Call, deployment: Lab | Servers) -> Iterator[None]:
-    """Warn of other commands' unfinished changes, and after the block of the follow-up work that it has noted."""
+    """Warn of other commands' unfinished changes before the block, and after it of work that it has left undone."""
     for change in abandon_changes(deployment.path):
         if call.command not in {change.resume[0], *change.undo[:1]}:
             call.frontend.warn(str(change))
-    with nullcontext(list[str]()) if call.command in TRIALS else collect_owed() as owed:
+    with nullcontext(list[str]()) if call.command in TRIALS else collect_owed() as undone_work:
         yield
-    for line in owed:
+    for line in undone_work:
         call.frontend.warn(line)
 
 
 @contextmanager
 def _pause_rejoin(call: Call, deployment: Lab | Servers) -> Iterator[None]:
-    """Pause the nodes' automatic rejoin during the block, unless the command is one of ``BESIDE_REJOIN``."""
+    """Pause the automatic rejoin of failed nodes during the block, except for the commands in ``BESIDE_REJOIN``."""
     if call.command not in BESIDE_REJOIN:
         run(pause_rejoin(deployment, command=call.command))
     try:

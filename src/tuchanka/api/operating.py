@@ -36,7 +36,10 @@ type Work[T] = Callable[[Progress], Coroutine[Any, Any, T]]
 
 
 def run_with_consent[T](call: Call, work: Work[T], resume: Work[T] | None = None) -> T:
-    """Run work, and return its result. If it stops before a loss, have that confirmed, and repeat or resume it."""
+    """Run ``work`` and return its result; if it would lose commits or a logical slot, ask the user first.
+
+    The work stops with ``LossNotConfirmed``. After the confirmation, ``resume`` runs, or else the work is repeated.
+    """
     accepted: frozenset[Loss] = frozenset()
     while True:
         try:
@@ -144,7 +147,7 @@ def restore_target(
 async def _take_restore(
     deployment: Deployment, plan: restore.RestorePlan, progress: Progress
 ) -> tuple[PlannedStep, ...]:
-    """Carry out a confirmed restore, and return the steps that the nodes needed. A cold start is recorded."""
+    """Carry out a confirmed restore, and return its steps; a start without any running copy is journaled."""
     if plan.cold is None:
         return await restore.restore_copies(deployment, plan, progress)
     steps: list[PlannedStep] = []
@@ -177,6 +180,10 @@ def start_cluster(call: Call, name: str) -> None:
 def _restore_replica(
     call: Call, deployment: Deployment, name: str, instance: str | None, *, force: bool, dry_run: bool
 ) -> RestoreResult:
+    """Make the replica ``name`` follow its cluster again, for one ``instance`` or all; return the steps.
+
+    ``force`` discards data that only the replica has, and ``dry_run`` only plans.
+    """
     cluster = deployment.topology.find_replica(name)[0]
     instances = [cluster.instance(instance)] if instance else cluster.instances
     with call.frontend.show_progress() as progress:
@@ -186,7 +193,10 @@ def _restore_replica(
 
 
 def require_start_permit(call: Call, deployment: Deployment, cluster: Cluster) -> None:
-    """Raise if a replica was promoted in the cluster's place, warn if unknown, and cancel an unfinished detach."""
+    """Before a cluster starts, raise if a replica was promoted in its place, and warn if a replica is silent.
+
+    A replica's takeover (``detach``) that has not promoted yet is cancelled.
+    """
     for name in run(marks.permit_start(deployment, cluster)):
         call.frontend.warn(f"the replica {name} does not answer; if it was promoted, there will be two primaries")
 
@@ -239,7 +249,7 @@ def _restore_from_archive(
 
 
 def _confirm_cold_start(call: Call, deployment: Deployment, cluster: Cluster, cold: ColdStart | None) -> None:
-    """Have the frontend confirm which copies become the primaries of a cluster that has none."""
+    """If there is a plan ``cold`` to start a cluster without a primary, have the user confirm its chosen copies."""
     if cold is not None:
         for line in run(marks.describe_replicas(deployment, cluster)):
             call.frontend.warn(line)

@@ -52,7 +52,10 @@ class Proposal:
 
 
 def plan_changes(call: Call) -> Proposal:
-    """Compare the call's topology with its deployment, without a lock and without changing anything."""
+    """Return how the deployment differs from the call's topology, and the steps or the refusal of ``apply``.
+
+    No lock is taken, and nothing is changed.
+    """
     topology, text = load_topology(call)
     if topology.adopted:
         with call.frontend.show_progress() as progress, progress.step("compare", topology.name):
@@ -66,25 +69,25 @@ def plan_changes(call: Call) -> Proposal:
         unless = f"; if that command has ended: {change.abandon().advise()}" * (change.state == "running")
         call.frontend.warn(f"{change}{unless}")
     with call.frontend.show_progress() as progress, progress.step("compare", topology.name):
-        found = run(plan_with_watchdogs(deployment, inherit_timing(deployment, topology), text))
+        survey = run(plan_with_watchdogs(deployment, inherit_timing(deployment, topology), text))
     for change in (change for change in changes if change.has_control):
-        return Proposal(found.topology, found.plan, refusal=f"the {change.subject} has to end first")
+        return Proposal(survey.topology, survey.plan, refusal=f"the {change.subject} has to end first")
     try:
         work = decide_steps(
-            found.plan, deployment.topology, found.topology, read_unfinished_topologies(deployment), prune=True
+            survey.plan, deployment.topology, survey.topology, read_unfinished_topologies(deployment), prune=True
         )
     except DeploymentError as error:
-        return Proposal(found.topology, found.plan, refusal=str(error))
+        return Proposal(survey.topology, survey.plan, refusal=str(error))
     # The rehearsal listens on ports that a running ``apply`` may be about to use.
     is_applying = any(change.outcome == UNFINISHED for change in read_unfinished_changes(deployment.path)[:1])
     if work.steps and not is_applying:
         try:
             with call.frontend.show_progress() as progress:
-                run(rehearse_work(make_transition(deployment, found.topology), found.plan, work, progress))
+                run(rehearse_work(make_transition(deployment, survey.topology), survey.plan, work, progress))
         except TuchankaError as error:
-            return Proposal(found.topology, add_missing_dependency(found.plan, error), work.steps, str(error))
-    plan, _ = run(warn_of_slot_losses(deployment, found.plan, work.steps))
-    return Proposal(found.topology, plan, (*work.steps, *list_replica_steps(found.plan)))
+            return Proposal(survey.topology, add_missing_dependency(survey.plan, error), work.steps, str(error))
+    plan, _ = run(warn_of_slot_losses(deployment, survey.plan, work.steps))
+    return Proposal(survey.topology, plan, (*work.steps, *list_replica_steps(survey.plan)))
 
 
 async def warn_of_slot_losses(deployment: Deployment, plan: Plan, steps: Sequence[Step]) -> tuple[Plan, set[Loss]]:
@@ -113,7 +116,10 @@ def add_missing_dependency(plan: Plan, refusal: TuchankaError) -> Plan:
 
 
 def prepare_change(call: Call, topology: Topology) -> None:
-    """Check a new topology, and make the call refer to the lab by its directory, so that it opens as last applied.
+    """Validate a topology before ``plan`` or ``apply``.
+
+    For servers, files that this host lacks are read from the nodes. For a lab, the call is changed to name the lab's
+    directory instead of the topology file, so that the lab opens with its last applied topology.
 
     Raises:
         DeploymentError: there is no lab.

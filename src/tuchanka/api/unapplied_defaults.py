@@ -21,7 +21,10 @@ SHOW_TOPOLOGY = f"tar -xOf {STATE} {MARKER.name} && printf '\\0' && tar -xOf {ST
 
 
 def keep_applied_defaults(call: Call, topology: Topology, applied_text: str) -> Topology:
-    """Return the topology of the call's file with the old defaults that the applied text has, and warn of them."""
+    """Return the file's topology, with the deployed values of omitted keys whose defaults have since changed.
+
+    ``applied_text`` is the last applied topology. The new defaults cause one warning for each call.
+    """
     text = keep_old_defaults(call.text or "", applied_text)
     if text == call.text:
         return topology
@@ -32,7 +35,7 @@ def keep_applied_defaults(call: Call, topology: Topology, applied_text: str) -> 
 
 
 def keep_defaults_of_servers(call: Call, topology: Topology, copy: StateFolder) -> Topology:
-    """Return the topology of the call's file with the old defaults that its servers have.
+    """Return the file's topology, with the servers' values of omitted keys whose defaults have since changed.
 
     The nodes are asked unless the local ``copy`` of their state agrees with the file: it may be absent or outdated.
     """

@@ -63,6 +63,7 @@ class ClusterWatch:
     """
 
     def __init__(self, deployment: Deployment, chosen: tuple[Cluster, ...], say: Callable[[str], str] = str) -> None:
+        """Watch the ``chosen`` clusters; ``say`` rewords the text of each problem for the reader."""
         self.deployment, self.chosen, self.say = deployment, chosen, say
         self.here: Callable[[str], str] = (
             partial(by_hand, managed=deployment.topology.managed) if deployment.topology.adopted else str
@@ -76,9 +77,11 @@ class ClusterWatch:
         self._machines = {cluster.name: service_health.around(deployment, cluster) for cluster in chosen}
 
     async def look(self, *, thorough: bool | None = None, reads_kept: bool = True) -> Seen:
-        """Observe the clusters once; with ``reads_kept``, a thorough pass also rereads the monitors' reports.
+        """Observe the clusters once, and return their states, problems and warnings.
 
-        By default, the pass is ``thorough`` if that is due. The first pass must be thorough.
+        A ``thorough`` pass also checks failover readiness and the machines' services, and with ``reads_kept`` rereads
+        the reports that the nodes' monitors have stored. A quick pass reuses those results, so the first pass must be
+        thorough. By default, a pass is thorough every ``THOROUGH_S`` seconds.
         """
         if thorough is None:
             thorough = time.monotonic() - self._looked >= THOROUGH_S
@@ -119,7 +122,10 @@ class ClusterWatch:
         await read_kept(self.deployment, machines, self._kept)
 
     def judge(self, states: Sequence[ClusterState], age_s: float | None = None) -> Seen:
-        """Return the states with their findings and warnings; ``age_s`` dates the states."""
+        """Return the status for the clusters' ``states``: their problems, as data and as text, and their warnings.
+
+        ``age_s`` is the age of states that come from stored reports, and ``None`` for fresh ones.
+        """
         stamp = partial(_stamp_findings, observer=socket.gethostname(), observed_at=time.time() - (age_s or 0))
         findings, warnings, reasons = {}, {}, {}
         for cluster, state in zip(self.chosen, states, strict=True):
@@ -142,9 +148,10 @@ class ClusterWatch:
         return {name: self._kept[name].outlook for name in self._machines[cluster.name] if name in self._kept}
 
     async def look_at_once(self, inform: Callable[[str], None]) -> Seen:
-        """Observe the clusters, but let valid reports of the machines stand in for the probes of an overloaded node.
+        """Return the clusters' status; if a node is overloaded, from the monitors' stored reports where valid.
 
-        A probe that is slow on an idle node points to a fault, so no report hides that probe.
+        Otherwise the nodes are probed; while that waits for an overloaded node, ``inform`` gets a preliminary
+        summary. A probe that is slow on an idle node points to a fault, so no report hides that probe.
         """
         reading = asyncio.create_task(self._refresh_monitor_reports([*chain(*self._machines.values())]))
         fresh: asyncio.Task[Seen] | None = None
@@ -154,8 +161,8 @@ class ClusterWatch:
                 await asyncio.wait([reading], timeout=POLL_S)
                 is_done, is_node = reading.done(), self.deployment.topology.is_node
                 loads = [record.observation.is_overloaded for name, record in self._kept.items() if is_node(name)]
-                if is_done and any(loads) and (seen := await self._recall()):
-                    return seen
+                if is_done and any(loads) and (from_reports := await self._recall()):
+                    return from_reports
                 is_late = is_done or time.monotonic() > late_at
                 if is_late and any(loads) and not has_informed:
                     has_informed = True
@@ -173,7 +180,10 @@ class ClusterWatch:
             await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _recall(self) -> Seen | None:
-        """Return an observation made of the monitors' stored reports; ``None`` if any is missing or unusable."""
+        """Return the clusters' status from the monitors' stored reports; ``None`` if any is missing or unusable.
+
+        The cached problems of the machines' services are replaced from those reports, too.
+        """
         stored, states = self._kept, []
         ages = [record.age_s for record in stored.values() if record.age_s is not None]
         if len(ages) < len({*chain(*self._machines.values())}):
@@ -194,18 +204,25 @@ class ClusterWatch:
         return await add_loss_findings(self.deployment, cluster, state)
 
     async def look_twice(self, *, reads_kept: bool = True) -> Seen:
-        """Observe the clusters; repeat that once if a problem may only be the late answer of a busy node."""
+        """Return the clusters' status; observe them again if a problem may only be a busy node's late answer.
+
+        With ``reads_kept``, the first pass also rereads the reports that the nodes' monitors have stored.
+        """
         began, is_node = time.monotonic(), self.deployment.topology.is_node
-        seen = await self.look(reads_kept=reads_kept)
+        observation = await self.look(reads_kept=reads_kept)
         # A node's request to a service may have timed out, although the service's own machine finds no fault.
-        away = {node.name for state in seen.states for node in state.nodes if not node.online}
-        complainants = {is_node(name) for name, problems in seen.found.items() if problems and name not in away}
-        is_doubtful = complainants == {True} and time.monotonic() > began + SLOW_S
-        unreached = any(node.why_silent for state in seen.states for node in state.nodes)  # that took its time
-        if not unreached and (is_doubtful or any(state.late and seen.reasons[state.name] for state in seen.states)):
+        offline = {node.name for state in observation.states for node in state.nodes if not node.online}
+        reporters_are_nodes = {
+            is_node(name) for name, problems in observation.found.items() if problems and name not in offline
+        }
+        is_doubtful = reporters_are_nodes == {True} and time.monotonic() > began + SLOW_S
+        unreached = any(node.why_silent for state in observation.states for node in state.nodes)  # that took its time
+        if not unreached and (
+            is_doubtful or any(state.late and observation.reasons[state.name] for state in observation.states)
+        ):
             await asyncio.sleep(AGAIN_S)
-            seen = await self.look(thorough=True, reads_kept=False)
-        return seen
+            observation = await self.look(thorough=True, reads_kept=False)
+        return observation
 
 
 def _list_changed_nodes(before: ClusterState, after: ClusterState) -> list[str]:
@@ -231,7 +248,7 @@ def omit_uncreated(deployment: Deployment, chosen: tuple[Cluster, ...]) -> tuple
 
 
 def watch_clusters(call: Call, names: Sequence[str] | None, say: Callable[[str], str] = str) -> ClusterWatch:
-    """Open the call's deployment, and return a watch of the named clusters or of all that have been created."""
+    """Return an observer of the named clusters, or of all created ones; ``say`` rewords each problem's text."""
     deployment = open_as_described(call)
     clusters = select_clusters(deployment.topology, names)
     return ClusterWatch(deployment, clusters if names else omit_uncreated(deployment, clusters), say)
