@@ -161,10 +161,11 @@ class CommandFailed(MachineError):
     code = "command-failed"
 
     def __init__(self, node: str, command: str, status: int, output: str, *, reason: str = "") -> None:
+        """Describe a failed command by ``reason``, or else by the first error line or the last line of its output."""
         lines = [line.strip() for line in output.splitlines() if line.strip()]
         # Programs say "error" first and give up in other words; without such a line the last one says the most.
-        telling = next((line for line in lines if SAYS_WHY.search(line)), lines[-1] if lines else "no output")
-        super().__init__(f"{command!r} ended with status {status}: {reason or telling}", where=node)
+        error_line = next((line for line in lines if SAYS_WHY.search(line)), lines[-1] if lines else "no output")
+        super().__init__(f"{command!r} ended with status {status}: {reason or error_line}", where=node)
         self.status = status
         self.output = output
 

@@ -69,11 +69,11 @@ class Finding:
         return f"{self.says}: {self.hint}" if self.hint else self.says
 
     def locate_on_copy(self, instance: str, node: str) -> "Finding":
-        """Return the finding with the copy of an instance on a node as its subject, and with unchanged words."""
+        """Return the finding with "INSTANCE on NODE" as its subject; its text stays unchanged."""
         return replace(self, subject=name_copy(instance, node), instance=instance, node=node)
 
     def attribute_to_copy(self, instance: str, node: str) -> "Finding":
-        """Return the finding with that copy as its subject, and with the copy's name in front of ``says``."""
+        """Return the finding with "INSTANCE on NODE" as its subject, and in front of its text."""
         return replace(self.locate_on_copy(instance, node), says=f"{name_copy(instance, node)} {self.says}")
 
     def has_cause(self, other: "Finding") -> bool:
@@ -84,7 +84,10 @@ class Finding:
         return (cause.code, cause.subject, cause.says) == (other.code, other.subject, other.says)
 
     def explains(self, alarm: str, about: str) -> bool:
-        """Say whether this finding is a cause of an alarm. A copy's finding also concerns its instance."""
+        """Say whether this finding is a cause of the named ``alarm`` on the subject ``about``, such as a node.
+
+        A general finding concerns every subject, and a copy's finding also concerns its instance.
+        """
         return alarm in self.alarms and (self.is_general or about in {self.subject, self.instance})
 
 

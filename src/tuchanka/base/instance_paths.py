@@ -44,7 +44,7 @@ def for_version(directory: str | Mapping[str, str], version: int) -> str:
 
 
 def overlap(first: str, second: str) -> bool:
-    """Say whether one directory is the other, is inside it, or has a name that the other's copies take."""
+    """Say whether two directories are equal, nested, or named like ``DIR`` and its copy ``DIR.SUFFIX``."""
     shorter, longer = sorted((first, second), key=len)
     return f"{longer}/".startswith((f"{shorter}/", f"{shorter}."))
 
@@ -64,12 +64,12 @@ class InstancePaths:
 
     @property
     def role_prefix(self) -> str:
-        """What precedes the names of the cluster's roles and of its password file."""
+        """The prefix of the cluster's role names and password file; empty unless the instance overrides it."""
         return self.found.get("role_prefix", "")
 
     @property
     def replicator(self) -> str:
-        """The role by which the nodes copy and follow each other."""
+        """The name of the PostgreSQL role for base backups and streaming replication."""
         return self.role_prefix + REPLICATOR
 
     @property
@@ -79,7 +79,7 @@ class InstancePaths:
 
     @property
     def heartbeat(self) -> str:
-        """The role that measures outages, and its database."""
+        """The name of the PostgreSQL role that measures outages, and of its database."""
         return self.role_prefix + HEARTBEAT
 
     @property
@@ -89,17 +89,17 @@ class InstancePaths:
 
     @property
     def sockets(self) -> str:
-        """Where its server has its socket."""
+        """The directory of the server's Unix socket: the topology's, or else the default."""
         return self.found.get("sockets", PG_SOCKETS)
 
     @property
     def programs(self) -> str:
-        """PostgreSQL's programs."""
+        """The directory of PostgreSQL's binaries: the topology's, or else the packaged one for this version."""
         return self.found.get("programs", PATHS.programs.format(version=self.version))
 
     @property
     def config(self) -> str:
-        """The configuration, which a base backup doesn't touch."""
+        """The directory of the instance's configuration files, which a base backup doesn't touch."""
         return self.found.get("config", f"{PATHS.config}/{self.version}/{self.instance}")
 
     @property
@@ -118,13 +118,13 @@ class InstancePaths:
         return (self.data, self.wal) if self.wal else (self.data,)
 
     def beside(self, suffix: str) -> "InstancePaths":
-        """Return the paths of a temporary server on the same disk, whose WAL is in its own data directory."""
+        """Return the paths of a temporary server: this data directory plus ``suffix``, with its WAL inside."""
         found = {"data": f"{self.data}{suffix}"} if "data" in self.found else {}
         return InstancePaths(self.version, f"{self.instance}{suffix}", found=found)
 
     @property
     def log(self) -> str:
-        """What the server says before it has read where it is to log."""
+        """The log file for the server's output before its logging collector has started."""
         return f"{PATHS.logs}/postgresql-{self.version}-{self.instance}.log"
 
     @property
@@ -134,12 +134,12 @@ class InstancePaths:
 
     @property
     def old(self) -> str:
-        """Where the data of before a restore is kept until the new standby streams."""
+        """The directory to which a restore moves the old data, until the new standby streams."""
         return f"{self.data}.old"
 
     @property
     def copying(self) -> str:
-        """A base backup that is on its way to ``data``."""
+        """The directory that receives a base backup before it becomes the data directory."""
         return f"{self.data}.copying"
 
     @property
@@ -149,7 +149,10 @@ class InstancePaths:
 
     @property
     def stray(self) -> str:
-        """The mark of data that was promoted by hand beside the primary (``server.pl``); a copy or rewind ends it."""
+        """The file that marks a copy as promoted by hand beside the primary; a new copy or a rewind removes it.
+
+        ``server.pl`` uses this file.
+        """
         return f"{self.data}/tuchanka.promoted-by-hand"
 
     @property
