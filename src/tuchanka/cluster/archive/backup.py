@@ -33,7 +33,7 @@ from tuchanka.topology.instance import Instance
 
 
 async def find_repository(machine: Runner, instance: str, name: str = "") -> Runner:
-    """Return a client of the named repository, or else of the first repository that answers."""
+    """Return a runner for pgBackRest commands on the named repository, or else on the first that answers."""
     repositories = await list_repositories(machine)
     if name and Repository(name) not in repositories:
         raise UnknownName("repository", name, [repository.name for repository in repositories])
@@ -78,9 +78,11 @@ PUSHED = "select count(*) from pg_ls_archive_statusdir() where name in ({names})
 async def make_backup(
     machine: Runner, node: str, instance: str, kind: Kind, postgresql: int, port: int = 5432, note: Note = ignore_note
 ) -> Backup:
-    """Make a backup in a unit on the node, or attach to the same backup; any other backup is waited for first.
+    """Back up the instance with pgBackRest in a systemd unit on the primary's node, and return the backup.
 
-    Where there is no archive yet, or one of an older version of PostgreSQL, the keeper begins it, with a full backup.
+    ``postgresql`` is the major version. A running backup of the same kind is joined; any other is waited for first.
+    If the archive is missing, or of an older major version, the service archive-keeper creates it with a full backup.
+    If the last full backup is damaged, a full backup is made, whatever ``kind`` says.
 
     Raises:
         DeploymentError: it failed; why.
@@ -116,19 +118,19 @@ async def make_backup(
         return True
 
     # pgBackRest tries for long where the store refuses, and says less of why.
-    found = await must_answer(machine, node, instance)
-    await refuse_foreign_write(machine, instance, port, postgresql, found)
+    archive = await must_answer(machine, node, instance)
+    await refuse_foreign_write(machine, instance, port, postgresql, archive)
     await refuse_without_permit(machine, instance, (await psql(machine, port, DATA)).stdout.strip())
     for _ in range(2):  # the first start may merely join a run that still asks the archive's former host
-        if found.version == str(postgresql):
+        if archive.version == str(postgresql):
             break
         keeper = ["systemctl", "start", f"{keeper_unit(repository.qualify(instance))}.service"]
         await others.watch(machine.run(keeper, timeout=UNLIMITED_S, check=False), what="the first backup")
-        found = await must_answer(machine, node, instance)
-        if found.last_full:
-            return found.last_full
+        archive = await must_answer(machine, node, instance)
+        if archive.last_full:
+            return archive.last_full
     with require_archive(node, instance):
-        full = (await add_damage(machine, instance, found)).last_full
+        full = (await add_damage(machine, instance, archive)).last_full
     kind = "full" if full and full.damaged else kind
     name = f"{kind} backup"
     if (running := await find_work(machine, paths, lane=repository.qualify(LANE))) and running.kind != name:
@@ -160,19 +162,21 @@ async def list_skipped_wal(machine: Runner, instance: str, port: int) -> list[st
     present = {*(await psql(machine, port, IN_PG_WAL)).stdout.split()}
     if not any(name.endswith(".history") for name in present):
         return []
-    found = await must_answer(machine, machine.name, instance)
+    archive = await must_answer(machine, machine.name, instance)
     log = await read_written_wal(machine, port)
-    backup = log.way.last(found)
+    backup = log.way.last(archive)
     first = parse_segment(backup.first, log.segment_bytes) if backup else None
     if first is None:
         return []
     with require_archive(machine.name, instance):
-        missing, _ = await find_missing_wal(machine, instance, found.archive_id, log, first)
+        missing, _ = await find_missing_wal(machine, instance, archive.archive_id, log, first)
     return sorted(present.intersection(segment_name(segment, log.segment_bytes) for segment in missing))
 
 
 async def push_all(machine: Runner, node: str, instance: str, port: int, still_s: float = PUSH_S) -> None:
-    """Have everything that was written up to now archived, in at least one repository.
+    """Switch the primary's WAL segment, and wait until all WAL so far is archived in at least one repository.
+
+    Timeline histories and segments that a failover has left unarchived are pushed first.
 
     Raises:
         DeploymentError: the archive refuses a timeline's history or a segment.
@@ -180,10 +184,10 @@ async def push_all(machine: Runner, node: str, instance: str, port: int, still_s
     """
     waiting = (await psql(machine, port, SWITCH)).stdout.split()
     data = (await psql(machine, port, DATA)).stdout.strip()
-    way = (await read_written_wal(machine, port)).way
+    timeline_history = (await read_written_wal(machine, port)).way
 
     async def push_skipped(client: Runner) -> None:
-        await publish_timeline(client, instance, data, way)
+        await publish_timeline(client, instance, data, timeline_history)
         for name in await list_skipped_wal(client, instance, port):
             await push_file(client, instance, f"{data}/pg_wal/{name}", PUSH_S)
 

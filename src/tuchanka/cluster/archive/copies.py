@@ -55,7 +55,10 @@ async def read_copies(deployment: Deployment, instance: Instance, nodes: Sequenc
 
 
 async def put_others_aside(deployment: Deployment, instance: Instance, recovered_node: str) -> None:
-    """Move aside the data of all other nodes, as it may be ahead of the archive on the recovered timeline."""
+    """Rename the data directory to ``.old`` on all nodes but ``recovered_node``, replacing an earlier ``.old``.
+
+    That data may be ahead of the archive on the recovered timeline.
+    """
     paths = instance.paths
 
     async def put_aside(node: Node) -> None:

@@ -38,6 +38,7 @@ def locate_own_archive(deployment: Deployment, instance: str, repository: Reposi
 
 
 def _describe(archive: StoredArchive) -> str:
+    """Return an archive's path with its last backup and WAL segment, or with its problem if it has no backup."""
     if archive.found.last is None:
         return f"{archive.path} ({archive.problem})"
     ended = datetime.fromtimestamp(archive.found.last.ended, UTC)
@@ -104,6 +105,7 @@ async def find_foreign_sources(
 
 
 async def _list_for(deployment: Deployment, instance: Instance) -> list[StoredArchive]:
+    """Return the instance's archives that the backup storage has, of any deployment; raise if it is unreachable."""
     with require_archive(instance.home, instance.name):
         return await list_archives(deployment.machine(instance.home), instance.name)
 
@@ -144,7 +146,10 @@ async def switch_archive(deployment: Deployment, instance: Instance, origin: Sto
 
 
 async def create_archive(machine: Node, instance: str, *, is_running: bool) -> str:
-    """Create the instance's own archive from a node with its data; return why that has failed, or an empty string."""
+    """Create the instance's pgBackRest stanza from a node with its data; return the error, or an empty string.
+
+    Unless the server ``is_running``, the stanza is created offline.
+    """
 
     async def create(client: Runner) -> None:
         await info(client, instance)  # it refuses an empty mount point

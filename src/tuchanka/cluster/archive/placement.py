@@ -39,12 +39,15 @@ class Room:
     has_tight_tablespace: bool = False
 
     def holds_both(self, backup_bytes: int) -> bool:
-        """Say whether a copy of the backup fits beside the old data. Pure."""
+        """Say whether a backup of this size, with a reserve, can be restored beside the old data. Pure."""
         return not self.has_tight_tablespace and self.free >= backup_bytes + measure_reserve(backup_bytes)
 
 
 async def measure_room(machine: Runner, instance: Instance) -> Room:
-    """Measure the instance's disks on a node."""
+    """Mount the instance's disks on a node; return the free bytes, the data's size, and if a tablespace is tight.
+
+    A tablespace is tight if its disk has no space for a second copy of it.
+    """
     await storage.run_as_root(machine, "mount", instance.paths.storage)
     argv = ["sh", "-c", ROOM, "room", instance.paths.data]
     free, used, *tight = (await run_long(machine, argv, what="the measurement of the data's size")).stdout.split()
@@ -52,14 +55,18 @@ async def measure_room(machine: Runner, instance: Instance) -> Room:
 
 
 def describe_place(instance: Instance, node: str, kind: Kind = "recovered") -> Aside:
-    """Return the place of a copy beside the instance's data."""
+    """Return the description of a second data directory on ``node``, beside the instance's own.
+
+    The ``kind`` ``recovered`` is to replace the instance's data; ``aside`` is an administrator's temporary server.
+    """
     return Aside(instance.name, instance.postgresql, node, instance.port, instance.paths.found, kind)
 
 
 async def add_known_timelines(deployment: Deployment, instance: Instance, point: RecoveryPoint) -> RecoveryPoint:
-    """Return a point whose recovery takes no number of a timeline that the nodes know and the archive lacks.
+    """Return the recovery point with ``newest_timeline`` raised to the highest timeline that any node knows.
 
-    This also holds for copies that are given up: the agent and the followers remember their timelines.
+    So the recovery reuses no timeline ID that the archive lacks. This also holds for copies that are given up: the
+    resource agent and the standbys remember their timelines.
     """
     data = instance.paths.data
 
@@ -69,13 +76,22 @@ async def add_known_timelines(deployment: Deployment, instance: Instance, point:
         return [] if is_recovering else await list_histories(machine, data)
 
     histories = await together(*(list_known(deployment.machine(node)) for node in instance.nodes))
-    return replace(point, newest_timeline=max([point.newest_timeline, *(n for own in histories for n in own)]))
+    return replace(
+        point,
+        newest_timeline=max(
+            [point.newest_timeline, *(timeline for timelines in histories for timeline in timelines)]
+        ),
+    )
 
 
 async def choose_place(
     deployment: Deployment, instance: Instance, point: RecoveryPoint | None, backup_bytes: int
 ) -> Aside | None:
-    """Return an unchanged temporary server that is at the point, or else a place with room, at home if possible."""
+    """Return where to build the recovered copy beside the old data; ``None`` if no node has the space.
+
+    An administrator's temporary server that is unchanged at ``point`` is reused. The instance's home node is
+    preferred.
+    """
     nodes = sorted(instance.nodes, key=lambda node: node != instance.home)
     point = point and await add_known_timelines(deployment, instance, point)
     for place in (describe_place(instance, node, "aside") for node in nodes):
@@ -88,7 +104,10 @@ async def choose_place(
 
 
 async def check_node(machine: Runner, instance: Instance, overwriting_bytes: int) -> None:
-    """Refuse a node that could not start the copy, or not hold a backup of this size in place of its data."""
+    """Raise ``DeploymentError`` if the node could not start a recovered copy, or has no space for it.
+
+    ``overwriting_bytes`` is the size of a backup that replaces the node's data; 0 skips the check of the space.
+    """
     node, paths = machine.name, instance.paths
     if overwriting_bytes:
         room = await measure_room(machine, instance)
@@ -99,6 +118,6 @@ async def check_node(machine: Runner, instance: Instance, overwriting_bytes: int
     if (await machine.run(["sh", "-c", USABLE, "usable", paths.data], check=False)).status:
         what = f"{paths.data} isn't empty, and isn't a data directory"  # whose files they are isn't known
         raise DeploymentError(what, where=node, hint="move that directory away", code="directory-not-empty")
-    if said := await trial_start.refusal(machine, paths):
+    if start_error := await trial_start.refusal(machine, paths):
         hint = "correct the cause on that node, then repeat the command"
-        raise DeploymentError(f"{instance.name} can't start: {said}", where=node, hint=hint)
+        raise DeploymentError(f"{instance.name} can't start: {start_error}", where=node, hint=hint)

@@ -42,7 +42,10 @@ class RecoveryOptions:
     is_in_place: bool = False
 
     def settle_stop(self, target: Target) -> Self:
-        """Return the options with ``stops_clients`` decided: by default, stop if further commits would be lost."""
+        """Return the options with ``stops_clients`` set, which stops the service before the recovery begins.
+
+        Unless it was given, it is true if further commits would be lost: for any target but the own archive's end.
+        """
         keeps_new_commits = replace(target, backup="") == LATEST and not self.archive_path
         return replace(self, stops_clients=not keeps_new_commits) if self.stops_clients is None else self
 
@@ -78,7 +81,9 @@ async def plan_total_loss(
     sources: Mapping[str, StoredArchive],
     away: Sequence[str],
 ) -> tuple[PlannedRefill, ...]:
-    """Plan the recovery of each instance to the end of its archive, on nodes that are not ``away``.
+    """Plan the recovery of each instance to the end of its archive, without the unreachable nodes ``away``.
+
+    ``sources`` maps an instance to another deployment's archive, which is used instead of its own.
 
     Raises:
         RestoreRefused: a remaining or unreachable copy may have more than the archive; ``force`` gives it up.
@@ -139,7 +144,11 @@ async def _resolve_end(
 async def _check_absent_node(
     deployment: Deployment, instance: Instance, node: str, *, force: bool, is_foreign: bool
 ) -> None:
-    """Raise ``RestoreRefused`` unless the instance may be recovered while this node cannot be reached."""
+    """Raise ``RestoreRefused`` unless the instance may be recovered while this node cannot be reached.
+
+    That needs no PostgreSQL answering there, ``force``, and a source that is not another deployment's
+    (``is_foreign``).
+    """
     server = f"--host={deployment.topology.machine(node).address}", f"--port={instance.port}"
     ping = [f"{instance.paths.programs}/pg_isready", *server]
     hint = "bring that node back"
@@ -228,7 +237,11 @@ async def _place_copy(
     backup_bytes: int,
     options: RecoveryOptions,
 ) -> PlannedRefill:
-    """Return the plan with its node and order of steps, chosen so that data and service outlast a failure."""
+    """Return the recovery plan ``copy`` with its node, directory and order of steps; raise if the node is unfit.
+
+    They are chosen so that the old data and the service outlast a failed recovery, if the backup fits beside the
+    data.
+    """
     cluster, place = deployment.topology.cluster_with_instance(instance.name), None
     state = await stack_of(cluster).observe(deployment, cluster)
     reachable = replace(instance, nodes=(*list_reachable(state, instance, instance.home),))
@@ -249,10 +262,12 @@ def order_steps(
     state: InstanceState,
     copies: Mapping[str, ControlData],
 ) -> PlannedRefill:
-    """Decide whether the new copy is built or verified before the stop, and add the costs to ``discards``. Pure.
+    """Return the recovery plan ``copy`` with its order of steps, and with its risks added to ``discards``. Pure.
 
-    The end of the instance's own archive moves until the primary has stopped, so such a copy can't be built first.
-    The other copies are put aside afterwards if they may be further than the archive, or of another system.
+    The new copy is built before the instance stops, or else its archived files may be verified first. The end of the
+    instance's own archive moves until the primary has stopped, so such a copy can't be built first. The other nodes'
+    data is set aside afterwards (``alone``) if it may be further than the archive, or of another system. ``copies``
+    maps each node with startable data to its control data.
     """
     has_fixed_target = bool(copy.source) or target.kind != "latest"
     is_built_first = bool(copy.place) and has_fixed_target and not options.stops_clients

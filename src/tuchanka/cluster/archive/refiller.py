@@ -37,10 +37,12 @@ class Refiller:
 
     @property
     def _machine(self) -> Node:
+        """The node on which the data is recovered."""
         return self.deployment.machine(self.planned.refill.node)
 
     @property
     def _point(self) -> RecoveryPoint:
+        """The backup and the target of the planned recovery."""
         assert self.planned.point is not None  # noqa: S101 - only a dry run leaves a target unresolved
         return self.planned.point
 
@@ -51,7 +53,10 @@ class Refiller:
         self.warnings += checked.warnings
 
     async def build(self, note: Note) -> Recovered:
-        """Build the recovered copy beside the old data; again if a failover has taken its timeline ID meanwhile."""
+        """Recover the archive into a directory beside the old data, and return what was recovered.
+
+        An earlier result is reused, unless a failover has taken its timeline ID meanwhile.
+        """
         place, is_foreign = self.planned.place, bool(self.planned.source)
         assert place is not None  # noqa: S101 - a recovery in place builds nothing
         if place.kind == "aside":
@@ -92,7 +97,10 @@ class Refiller:
         return recovered
 
     async def _overwrite(self, note: Note) -> Recovered:
-        """Recover into the instance's own data directory, trying one backup after another."""
+        """Recover over the instance's own data directory, trying backup after backup; return what was recovered.
+
+        A partial copy beside the data is deleted first. After a failure, old data that was moved aside is put back.
+        """
         machine, paths = self._machine, self.instance.paths
         await discard_aside(machine, describe_place(self.instance, machine.name))
         attempt = partial(refill, machine, paths, self.instance.port, note=note, is_foreign=bool(self.planned.source))

@@ -17,7 +17,10 @@ from tuchanka.topology.instance import Instance
 async def check_backups(
     deployment: Deployment, instance: Instance, node: str, target: Target, scope: Scope = EVERYTHING
 ) -> int:
-    """Refuse at once a target that no backup can lead to; return the size of the last backup before it, in bytes."""
+    """Raise if no backup precedes the recovery target; else return the size in bytes of the last one that does.
+
+    ``node`` reads the archive, and ``scope`` limits the repositories and backups.
+    """
     must_be_archived(deployment, instance)
     return (await check_archive(deployment.machine(node), instance.paths, target, scope)).size
 
@@ -25,7 +28,10 @@ async def check_backups(
 async def resolve_archived_target(
     deployment: Deployment, instance: Instance, source: StoredArchive | None, target: Target, progress: Progress
 ) -> RecoveryPoint:
-    """Resolve the target in the instance's archive or in the ``source``, without archiving any WAL first."""
+    """Return the recovery point for a target, in the instance's archive or in another deployment's ``source``.
+
+    No WAL is archived first.
+    """
     must_be_archived(deployment, instance)
     machine, scope = deployment.machine(instance.home), Scope(source.repositories if source else ())
     await check_archive(machine, instance.paths, target, scope)
@@ -43,9 +49,10 @@ async def find_point(
     dry_run: bool,
     scope: Scope = EVERYTHING,
 ) -> RecoveryPoint | None:
-    """Resolve the target on a node. The primary archives its current WAL only if the target needs that WAL.
+    """Return the backup and the WAL segments that lead to a recovery target; ``node`` reads the archive.
 
-    A ``dry_run`` archives nothing, and returns ``None`` for such a target.
+    The primary archives its current WAL only if the target needs that WAL. A ``dry_run`` archives nothing, and
+    returns ``None`` for such a target.
     """
     machine = deployment.machine(node)
     with progress.step("target", instance.name) as note:
