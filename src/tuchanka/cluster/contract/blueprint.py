@@ -40,7 +40,10 @@ class Blueprint(Protocol):
     def make_timing_sheets(
         self, topology: Topology, clusters: Sequence[Cluster], faults: Mapping[str, Reaction]
     ) -> Iterator[TimingSheet]:
-        """Yield a sheet for each group of clusters with equal timeouts, with predictions for the ``faults``."""
+        """Yield the data of ``tuchanka timing`` for each group of clusters with equal timeouts.
+
+        It has the timeouts, and the predicted reaction to each of the ``faults``.
+        """
 
     def derive_client_timeout(self, topology: Topology, cluster: Cluster) -> ClientTimeout:
         """Return how long a cut-off primary can keep serving its clients."""

@@ -88,7 +88,7 @@ class Members(Protocol):
         """Create all copies of a new instance in empty directories, without starting them."""
 
     async def release(self, deployment: Deployment, instance: Instance, node: str) -> None:
-        """Stop the copy on a node that loses the instance, unless the shared configuration has stopped it."""
+        """Clean up on a node that loses its copy of the instance, and stop that copy unless the stack has done so."""
 
     async def regroup(
         self, deployment: Deployment, cluster: Cluster, coming: Sequence[str], going: Sequence[str]
@@ -105,15 +105,18 @@ class Succession(Protocol):
     async def revive(
         self, deployment: Deployment, cluster: Cluster, away: Collection[str], progress: Progress
     ) -> None:
-        """Bring back the nodes that are not ``away``, unless that could lose commits."""
+        """Start and restore the cluster's nodes, except those named in ``away``, unless that could lose commits."""
 
     async def start_copy(
         self, deployment: Deployment, instance: Instance, node: str, primary: str, note: Note
     ) -> None:
-        """Let the copy on a new node confirm commits. The topology has the old, the new, then the other nodes."""
+        """Start the copy on a replacement ``node`` as a standby of ``primary``, so that it can confirm commits.
+
+        The instance's nodes in the topology are the old node, the new node, and then the others.
+        """
 
     async def withdraw_candidate(self, cluster: Cluster, node: Node) -> None:
-        """Stop the servers of a node without a primary, and keep them stopped after a boot."""
+        """Stop PostgreSQL for good, also across boots, on a node in a replacement; the node has no primary."""
 
     async def exchange_voter(
         self, deployment: Deployment, cluster: Cluster, new: str, old: Sequence[str], progress: Progress
@@ -123,7 +126,7 @@ class Succession(Protocol):
     async def admit_candidate(
         self, deployment: Deployment, cluster: Cluster, new: str, old: Sequence[str], progress: Progress
     ) -> None:
-        """Let the stack manage the copies of the ``new`` voter, and forget the ``old`` nodes."""
+        """Start the stack on the ``new`` node, which already votes, and forget the ``old`` nodes that it replaces."""
 
 
 class Configuration(Protocol):
@@ -131,7 +134,7 @@ class Configuration(Protocol):
 
     @property
     def shared_name(self) -> str:
-        """What administrators call the shared configuration."""
+        """The name of the stack's cluster-wide configuration in messages: "CIB" or "DCS"."""
 
     @property
     def members(self) -> Members:
@@ -148,12 +151,15 @@ class Configuration(Protocol):
         """Yield the ports on which the stack listens on a node or the witness, without those of PostgreSQL."""
 
     def list_paths(self, topology: Topology, cluster: Cluster, machine: str) -> Iterator[OwnedPath]:
-        """Yield the stack's secrets and state on a node or the witness: its paths that are not rendered."""
+        """Yield the paths of the stack's secrets and state on a node or the witness; not its configuration files."""
 
     async def move_vote(
         self, deployment: Deployment, cluster: Cluster, witness: Node, write_voters: Callable[[], Awaitable[None]]
     ) -> None:
-        """Give the vote to the topology's ``witness``; ``write_voters`` writes what all nodes reload together."""
+        """Move the cluster's tie-breaking vote (quorum device or etcd member) to the new ``witness``.
+
+        It awaits ``write_voters``, which writes the nodes' files that list the voters, such as corosync.conf.
+        """
 
     async def dismiss_witness(self, deployment: Deployment, witness: Node) -> None:
         """Remove the cluster's state from a former witness; ``deployment`` still has that witness."""
@@ -178,25 +184,32 @@ class Configuration(Protocol):
         """Replace the keys that the witness has made itself; if it ``is_shared``, only those of this cluster."""
 
     async def is_witness_trusted(self, deployment: Deployment, cluster: Cluster) -> bool:
-        """Say whether the witness has the certificates that it has made itself, and all nodes trust them."""
+        """Say whether the witness has its self-made quorum certificates, and all nodes trust them.
+
+        That is true for a stack whose witness makes none.
+        """
 
     def find_file_impact(self, cluster: Cluster, path: str) -> ChangeImpact | None:
-        """Return what it takes to change a file of the cluster; ``None`` if the stack doesn't use the file."""
+        """Return what activates a change of this file, such as a reload; ``None`` if the stack doesn't use it."""
 
     def find_key_impact(self, cluster: Cluster, key: str) -> ChangeImpact:
-        """Return what it takes to change a key of the shared configuration."""
+        """Return what it takes to change a key of the CIB or DCS configuration, such as a reload or a restart."""
 
     def server_settings(self, cluster: Cluster, instance: Instance) -> Mapping[str, str | None]:
         """Return the parameters that the stack sets for a server; ``None`` marks a parameter that it varies."""
 
     def order_parts(self, cluster: str, was: Topology, begun: Sequence[Topology], now: Topology) -> tuple[Part, ...]:
-        """Return a safe order of the parts for the change from ``was`` to ``now``, or raise ``DeploymentError``.
+        """Return a safe order in which to change node files, quorum files and the CIB or DCS (``shared``).
 
-        ``begun`` are the topologies of unfinished changes.
+        The topology changes from ``was`` to ``now``, and ``begun`` are the topologies of unfinished changes. Raise
+        ``DeploymentError`` if no order is safe.
         """
 
     def list_start_files(self, earlier: Sequence[Cluster], now: Cluster) -> Collection[str]:
-        """Return the files that are usually reloaded, but need a new start of the stack for this change."""
+        """Return the paths of usually reloaded files that need a restart of the stack for this change.
+
+        The cluster changes to ``now`` from any of its ``earlier`` definitions.
+        """
 
     def switchover_s(self, topology: Topology, cluster: Cluster) -> int:
         """Return the write downtime of a switchover in the most similar lab without clients, rounded up."""
@@ -225,7 +238,7 @@ class Configuration(Protocol):
 
 
 def name_files(paths: Collection[str]) -> str:
-    """Return the words that follow "write" in a step of a plan: the files' names, or their number above three."""
+    """Return the text after "write" in a plan's step: the files' names, or above three, "or remove N files"."""
     if len(paths) > 3:
         return f"or remove {len(paths)} files"
     return ", ".join(path.rpartition("/")[2] for path in paths)

@@ -16,7 +16,7 @@ class Observer(Protocol):
 
     @property
     def event_rules(self) -> Sequence[EventRule]:
-        """The lines of the stack's own programs that are events, or steps of a failover."""
+        """The patterns that turn log lines of the stack's programs into events, or into steps of a failover."""
 
     async def observe(self, deployment: Deployment, cluster: Cluster, *, thorough: bool = False) -> ClusterState:
         """Return the state of the cluster, read from all nodes at once.
@@ -27,7 +27,10 @@ class Observer(Protocol):
     def join_kept_reports(
         self, topology: Topology, cluster: Cluster, texts: Mapping[str, str]
     ) -> ClusterState | None:
-        """Return the state by node → its monitor's last report; ``None`` if a probe of those reports was late."""
+        """Return the cluster's state from ``texts``, node → the last report that its monitor has stored.
+
+        Return ``None`` if a report is incomplete, because one of its probes has timed out.
+        """
 
     async def read_roles(self, deployment: Deployment, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
         """Return node → role (``primary``, ``standby``, ``stopped``) of each copy of the instance."""

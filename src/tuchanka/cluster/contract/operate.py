@@ -69,7 +69,7 @@ class Reconfigurer(Protocol):
         """Make the stack manage the servers of the instance's new PostgreSQL version."""
 
     async def adopt_vips(self, deployment: Deployment, was: Cluster, now: Cluster) -> None:
-        """Make the stack manage the VIPs that the instances have in the cluster ``now``."""
+        """Change the stack's VIP resources from those of the cluster definition ``was`` to those of ``now``."""
 
     async def set_vip(self, node: Node, action: Literal["start", "stop"], address: str, prefix: int) -> None:
         """Add a VIP to a node, or remove it, in the way that the stack would."""
@@ -130,7 +130,7 @@ class Operator(Protocol):
     async def set_maintenance(
         self, deployment: Deployment, cluster: Cluster, wanted: Literal["on", "off"]
     ) -> Operation:
-        """Return an operation that turns maintenance mode on or off, and waits until that is in force.
+        """Return an operation that turns maintenance mode on or off, and waits until that has taken effect.
 
         Raises:
             DeploymentError: the cluster runs nowhere.
@@ -143,4 +143,7 @@ class Operator(Protocol):
         """Plan how a node leaves the cluster for an update; refuse in the same cases as ``put_in_standby``."""
 
     async def end_planned_work(self, deployment: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
-        """End an unfinished standby, maintenance or restart; return false if the cluster runs on no node."""
+        """End a node's standby, maintenance mode, or a restart that an interrupted command has left (``work``).
+
+        Return false if the cluster runs on no node, and otherwise true.
+        """

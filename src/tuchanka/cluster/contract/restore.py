@@ -73,16 +73,16 @@ class Swap(Protocol):
     """A stack's part of a recovery, in this order. After an interruption, all of it can be repeated."""
 
     async def check(self) -> None:
-        """Refuse a cluster that would not promote the recovered copies."""
+        """Before a recovery from the archive, raise if the cluster would not promote the recovered copies."""
 
     async def stop(self, progress: Progress) -> None:
         """Stop all copies of the instances; other instances keep serving. The caller then replaces the data."""
 
     async def promote(self, progress: Progress) -> None:
-        """Make the recovered copies primaries."""
+        """Start the copies that were recovered from the archive as their instances' primaries."""
 
     async def rebuild(self, progress: Progress) -> None:
-        """Make the other copies their standbys."""
+        """After a recovery from the archive, rebuild the other nodes' copies as standbys of the new primaries."""
 
 
 class Restorer(Protocol):
@@ -103,7 +103,10 @@ class Restorer(Protocol):
     async def plan_cold_start(
         self, deployment: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress
     ) -> ColdStart | None:
-        """Power the machines on, and plan which stopped copies to promote; ``None`` if no choice can lose data."""
+        """Power the machines on, and plan which stopped copies to promote in a cluster without a running copy.
+
+        ``purpose`` is the calling command. Return ``None`` if no choice can lose data.
+        """
 
     async def plan_restore(
         self,
@@ -119,12 +122,15 @@ class Restorer(Protocol):
     async def plan_restore_all(
         self, deployment: Deployment, cluster: Cluster, *, force: bool
     ) -> tuple[PlannedStep, ...]:
-        """Return the steps that ``restore_all`` would begin with now."""
+        """Return the steps that would now restore all failed nodes; ``force`` may discard data that no other has."""
 
     async def restore_all(
         self, deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool, away: Sequence[str]
     ) -> tuple[PlannedStep, ...]:
-        """Restore every node that needs it, except the nodes that are ``away``, and return the steps."""
+        """Restore every failed node but the unreachable ones (``away``), and return the steps.
+
+        With ``force``, that may discard data that no other copy has.
+        """
 
     def plan_swap(
         self, deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], away: Sequence[str]

@@ -26,28 +26,31 @@ class Handover(Protocol):
         """Return the name of the replication slot that the stack keeps for a node."""
 
     def is_release_too_old(self, instance: Instance, version_number: int) -> bool:
-        """Say whether the instance needs a later minor release of PostgreSQL under this stack."""
+        """Say whether PostgreSQL's minor release ``version_number`` is too old for the instance under this stack."""
 
     async def prepare_restart(self, deployment: Deployment, instance: Instance) -> None:
         """Prepare the nodes for the time in which the servers have the cluster's files, but no stack runs."""
 
     async def clear_node(self, node: Node, instance: Instance) -> None:
-        """Stop the stack's timers on a node that is handed back, and remove what it has recorded there."""
+        """Stop the stack's timers and delete its records on a node that returns to being a single server."""
 
     async def take_over(self, deployment: Deployment, cluster: Cluster, note: Note) -> None:
-        """Start the stack for the first time, and wait until the standbys can find the primaries by its means."""
+        """Start the stack for the first time over running servers, and wait until standbys can find the primaries.
+
+        They find them by the VIPs under Pacemaker, and by the leader lock under Patroni.
+        """
 
     async def let_go(self, deployment: Deployment, cluster: Cluster) -> None:
         """Stop the stack, which is in maintenance mode, on all machines and for good; the servers keep running."""
 
     async def retire_voter(self, machine: Node, *, is_witness: bool) -> None:
-        """End what is left of the stack on a dismissed node, or on a witness that no other cluster uses."""
+        """Stop the stack's remaining services on a removed node, or on a witness that no other cluster uses."""
 
     async def list_witnessed(self, witness: Node) -> set[str]:
-        """Return the names of the clusters that use a witness, if clusters can share it."""
+        """Return the names of the clusters that use this witness; empty if the stack can't share a witness."""
 
 
 def handover_of(cluster: Cluster) -> Handover:
-    """Return that part of the cluster's stack."""
+    """Return the module by which the cluster's stack takes over running PostgreSQL servers, and releases them."""
     handover: Handover = import_module(f"tuchanka.stacks.{cluster.stack}.single_server")
     return handover

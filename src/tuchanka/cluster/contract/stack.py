@@ -92,12 +92,12 @@ async def find_primary_node(deployment: Deployment, cluster: Cluster, instance: 
 
 
 def stack_of(cluster: Cluster) -> Stack:
-    """Return the stack that the topology names for the cluster; an adopted cluster has a variant of its own."""
-    return _stack(cluster.stack, "adopt.stack" if any(own.found for own in cluster.instances) else "stack")
+    """Return the cluster's stack (Pacemaker or Patroni), or its variant for clusters that tuchanka didn't deploy."""
+    return _stack(cluster.stack, "adopt.stack" if any(instance.found for instance in cluster.instances) else "stack")
 
 
 def stacks_of(topology: Topology) -> tuple[Stack, ...]:
-    """Return every stack that keeps a cluster of the topology."""
+    """Return each stack (Pacemaker, Patroni) that a cluster of the topology uses, once."""
     return tuple(map(_stack, dict.fromkeys(cluster.stack for cluster in topology.clusters)))
 
 
@@ -111,14 +111,15 @@ def machine_files(topology: Topology, name: str) -> dict[str, File]:
 
 
 def journal_rules() -> tuple[EventRule, ...]:
-    """Return the rules of every stack: a history doesn't say which one its clusters had."""
+    """Return all stacks' patterns for events in the system journal, for recordings whose stack is unknown."""
     return tuple(rule for name in NAMES for rule in _stack(name).event_rules)
 
 
 def _stack(name: StackName, module: str = "stack") -> Stack:
+    """Import and return the ``STACK`` object of the named stack, from this ``module`` of its package."""
     # Imported only now: a command that needs no stack starts sooner without.
-    found: Stack = import_module(f"tuchanka.stacks.{name}.{module}").STACK
-    return found
+    stack: Stack = import_module(f"tuchanka.stacks.{name}.{module}").STACK
+    return stack
 
 
 async def observe_for_decision(deployment: Deployment, cluster: Cluster) -> ClusterState:
