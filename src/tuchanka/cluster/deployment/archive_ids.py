@@ -35,10 +35,10 @@ def make_archive_id() -> str:
 
 
 def read_archive_ids(folder: StateFolder) -> ArchiveIds:
-    """Return the deployment's IDs, or raise ``DeploymentError`` if their file is damaged."""
+    """Return the IDs in the paths of the deployment's WAL archives; raise ``DeploymentError`` if damaged."""
     return RECORD.read(folder.path) or ArchiveIds()
 
 
 def write_archive_ids(folder: StateFolder, ids: ArchiveIds) -> None:
-    """Replace the deployment's IDs."""
+    """Record in the state folder the IDs that are part of the paths of the deployment's WAL archives."""
     RECORD.write(folder.path, ids)

@@ -74,7 +74,7 @@ class StateFolder:
 
     @property
     def ssh(self) -> Path:
-        """The lab's SSH key pair, host keys and client configuration."""
+        """The directory of the lab's SSH key pair, host keys and client configuration."""
         return LabPaths(self.path).ssh
 
     @property
@@ -253,7 +253,10 @@ def version_key(cluster: str, instance: str) -> str:
 
 
 def with_version(text: str, cluster: str, instance: Instance) -> str:
-    """Return the topology's text with the version of the instance in it, and everything else as it was. Pure."""
+    """Return the topology's text with the instance's PostgreSQL major version set. Pure.
+
+    If that version would enable ``failover_slots`` by default, the key is set to false.
+    """
     from tuchanka.topology.edit import set_key  # noqa: PLC0415 - most commands start sooner without tomlkit
 
     table = ("clusters", cluster, "instances", instance.name)

@@ -80,6 +80,7 @@ class Hold:
     """
 
     def __init__(self, folder: StateFolder, topology: Topology, command: str, *, override: bool = False) -> None:
+        """Prepare a ``command``'s lock on the servers, without taking it; ``override`` needs no majority of them."""
         self.folder, self.topology = folder, topology
         self.overridden = ""
         """What ``override`` has permitted, if it was needed."""
@@ -115,7 +116,10 @@ class Hold:
             raise
 
     async def _take(self, names: Iterable[str]) -> None:
-        """Lock the nodes and the witness, fetch the newest state, and decide whose locks count; see ``take``."""
+        """Lock the nodes and the witness, fetch the deployment's newest state, and require a majority of the locks.
+
+        The applied topology may add further machines to ``names``. Those that don't answer are skipped.
+        """
         self._nodes, self._witnesses = {*names}, _witnesses_of(self.topology)
         _, failed = await apart(*(machine.log_in() for machine in self._servers(self._nodes | self._witnesses)))
         shown = await self._lock_all(self._nodes, failed)
@@ -138,6 +142,7 @@ class Hold:
         self._voters = self._admit(_voters_of(applied), failed) if applied else {*self._logins}
 
     def _servers(self, names: Iterable[str]) -> list[Server]:
+        """Return the named servers, sorted by name."""
         return [server_of(self.topology, name) for name in sorted(names)]
 
     def _applied(self) -> Topology | None:
@@ -150,7 +155,10 @@ class Hold:
         return None
 
     async def _lock_all(self, names: Collection[str], failed: list[TuchankaError]) -> dict[str, Completed]:
-        """Lock the machines in a fixed order, and return their state versions; skip and extend ``failed``."""
+        """Lock the named machines in a fixed order, and return machine → its answer with its state version.
+
+        Machines with an error in ``failed`` are skipped, and new errors are appended to that list.
+        """
         shown = {}
         for machine in self._servers({*names} - {error.where for error in failed}):
             try:
@@ -175,20 +183,24 @@ class Hold:
         await update_copy(self.folder, self._servers(self._nodes), nodes, witnessed)
 
     def _admit(self, voters: set[str], failed: Sequence[TuchankaError]) -> set[str]:
-        """Return the machines whose locks count from now on.
+        """Return the machines of which half must stay locked: the ``voters``, or with the override those locked.
+
+        Raise ``NoMajority`` if most voters (nodes and witness) are not locked, or no reachable node has the newest
+        state; ``failed`` has the reasons. The override (``--without-majority``) goes on instead, and makes the next
+        state version outrank the others.
 
         Without a majority of the ``voters``, or without the newest state, raise ``NoMajority`` unless overridden.
         """
         locked, missing = voters & self._logins.keys(), ", ".join(sorted(voters - self._logins.keys()))
-        newest, local = newest_of(*self._split_versions()), state_copy.read_version(self.folder)
-        is_stale = newest != local and newest.serial >= local.serial
+        newest, local_version = newest_of(*self._split_versions()), state_copy.read_version(self.folder)
+        is_stale = newest != local_version and newest.serial >= local_version.serial
         if not may_start(voters, locked):
             why = "; ".join(f"{error.where}: {error.what}" for error in failed if error.where in voters)
             what = f"only {len(locked)} of {len(voters)} machines can be locked, which is not a majority ({why})"
         elif is_stale:
             what = (
                 f"the witness has recorded state version {newest.serial}, but the reachable nodes have only "
-                f"version {local.serial}"
+                f"version {local_version.serial}"
             )
         else:
             return locked if self._override else voters
@@ -213,6 +225,7 @@ class Hold:
         return not self.overridden and may_start(_voters_of(self.topology), self._held() & self._nodes)
 
     def _lose(self, why: str) -> NoReturn:
+        """Record for good that the deployment's lock is lost, and raise ``LockLost`` with the reason ``why``."""
         hint = "another command may have run in the meantime; check 'tuchanka status', then repeat this command"
         self._lost = LockLost(
             f"stopped because the deployment's lock was lost: {why}", where=self.topology.name, hint=hint
@@ -257,7 +270,7 @@ class Hold:
                 task.cancel()
 
     async def lock(self, machine: Server) -> None:
-        """Log in, and have the lock for this login, if the machine is a node or a witness.
+        """Log in to the machine and, if it is a node or a witness, take the deployment's lock there for this login.
 
         Raises:
             LockLost: too few of the other machines have stayed locked, or this machine has a newer state.
@@ -307,7 +320,7 @@ class Hold:
         return "" if name in self._nodes else self._deployment
 
     async def publish(self) -> None:
-        """Give the state to each locked node that lacks it, and then its version to the witness.
+        """Upload the deployment's local state to each locked node that lacks it, then its version to the witness.
 
         Raises:
             LockLost: the lock is lost, or a machine's state isn't the one that this command has left there.
@@ -348,11 +361,11 @@ class Hold:
                 )
 
     def begin_repair(self) -> None:
-        """Let commands run from now on even if the machines can't store the journal, as with full disks."""
+        """Note the state's files, so that a repair may go on if only its journal can't be saved, as on full disks."""
         self._files_before_repair = self._read_beside_journal()
 
     async def publish_before_command(self) -> None:
-        """Publish the state. A repair that has changed only the journal goes on if that fails."""
+        """Upload the state to the servers; a repair that has changed only the journal goes on if that fails."""
         if self._is_journal_unsaved and self._has_changed_only_journal():
             return
         try:
@@ -363,11 +376,14 @@ class Hold:
             self._is_journal_unsaved = True
 
     def _has_changed_only_journal(self) -> bool:
-        """Say whether the command is a repair, and every other file of the state is as it was at its beginning."""
+        """Say whether ``begin_repair`` was called, and no state file but the journal of changes has changed since."""
         return self._read_beside_journal() == self._files_before_repair
 
     def _read_beside_journal(self) -> dict[str, bytes]:
-        """Return name → content of the state's files but the journal, as the journal's first write migrates them."""
+        """Return name → content of all state files except the journal of changes, in the current format.
+
+        The journal's first write migrates an older format, which must not count as a change.
+        """
         _, files = state_copy.read_state(self.folder)
         contents = {name: content for name, (content, _) in files.items()}
         for name, text in preview_migration(self.folder.path).items():
@@ -401,7 +417,10 @@ class Hold:
         self._versions[name] = version
 
     async def unlock(self) -> None:
-        """Release the locks in a process that continues. Where that fails, end the login, which ends its lock."""
+        """Release the deployment's lock on all machines; where that fails, close the SSH login that holds it.
+
+        Only a process that continues needs this.
+        """
 
         async def unlock(machine: Server, login: str) -> None:
             argv = ["sh", "-ec", STATE_SCRIPT, "unlock", self._scope(machine.name), login]
@@ -413,7 +432,10 @@ class Hold:
         await together(*(unlock(*self._logins[name]) for name in self._held()))
 
     def close(self) -> None:
-        """Release the copy, and remove it if no deployment was begun in it. Locks end with ``unlock`` or exit."""
+        """Unlock the local copy of the state, and delete it if no deployment was begun in it.
+
+        The locks on the servers end only with ``unlock``, or when the process exits.
+        """
         if self._reservation:
             if not self.folder.exists:
                 shutil.rmtree(self.folder.path)
@@ -444,13 +466,13 @@ class GuardedServer(Executor):
     async def execute(
         self, argv: Sequence[str], stdin: bytes, user: str | None, timeout: float
     ) -> tuple[int, bytes, bytes]:
-        """Lock the server, publish the state, and run a command; return its status, stdout and stderr."""
+        """Take the deployment's lock, upload its changed state, and run a command; return status, stdout, stderr."""
         await self.log_in()
         await self._hold.publish_before_command()
         return await self._server.execute(argv, stdin, user, timeout)
 
     async def command(self, argv: Sequence[str]) -> list[str]:
-        """Lock the server, publish the state, and return the local command that runs ``argv`` there."""
+        """Take the deployment's lock, upload its changed state, and return the SSH command that runs ``argv``."""
         await self.log_in()
         await self._hold.publish_before_command()
         return await self._server.command(argv)

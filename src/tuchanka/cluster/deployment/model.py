@@ -74,11 +74,14 @@ class Deployment(ABC):
         return ensure_secrets(self.folder, (*registry.secrets(self.topology), *of_stacks))
 
     def stages(self, name: str) -> tuple[str, ...]:
-        """Return the stages that the machine has completed, in order; ``create`` claims a server."""
+        """Return which of the stages ``create``, ``install`` and ``setup`` the machine has completed, in order.
+
+        For an existing server, ``create`` means that the deployment has claimed it.
+        """
         return self.folder.read_stages().get(name, ())
 
     def keep_stages(self, name: str, stages: Sequence[str]) -> None:
-        """Record the stages that the machine has completed; the caller holds the lock."""
+        """Record a machine's completed stages (``create``, ``install``, ``setup``); the caller holds the lock."""
         self.folder.record_stages(name, stages)
 
     def made(self, name: str) -> bool:
@@ -129,7 +132,7 @@ class Lab(Deployment):
 
 
 def needed_by(topology: Topology, clusters: Sequence[Cluster]) -> tuple[str, ...]:
-    """Return the names of the witness if any of the clusters needs it, the services' machines, and the nodes."""
+    """Return the names of the witness if needed, the service machines (such as repository hosts), and the nodes."""
     is_needed = topology.has_archive_on_witness or any(cluster.witness for cluster in clusters)
     witness = [topology.witness.name] if topology.witness and is_needed else []
     nodes = (node.name for cluster in clusters for node in cluster.nodes)

@@ -29,7 +29,7 @@ class Stamp:
 
     @property
     def description(self) -> str:
-        """The stamp as a message shows it."""
+        """The tuchanka version and the revision of its machine files, as a message shows them."""
         return f"{self.version or 'an early version'} (revision {self.revision})"
 
 
@@ -39,7 +39,7 @@ def own_stamp() -> Stamp:
 
 
 def parse_stamp(text: str) -> Stamp:
-    """Read ``str(stamp)``; any other text stands for revision 1."""
+    """Parse "REVISION VERSION", which says which tuchanka wrote a machine's files; other text means revision 1."""
     revision, _, version = text.strip().partition(" ")
     return Stamp(int(revision), printable(version)[:40]) if revision.isdecimal() else Stamp()
 
@@ -55,7 +55,7 @@ def refuse_newer(stamp: Stamp, where: str) -> None:
 
 
 def read_stamp(folder: Path) -> Stamp:
-    """Return the stamp of a state folder, or raise ``DeploymentError`` if it is damaged."""
+    """Return the newest tuchanka version and file revision that has changed the deployment; raise if damaged."""
     text = STAMP.read(folder)
     stamp = parse_stamp(text or "")
     if text is not None and stamp == Stamp():

@@ -52,7 +52,7 @@ class Secrets:
 
 
 def hide_secrets(folder: StateFolder) -> None:
-    """Keep the lab's secrets out of the log of this command."""
+    """Mask the deployment's passwords in this command's log from now on."""
     hide(_read_passwords(folder).values())
 
 
@@ -64,9 +64,10 @@ def _read_passwords(folder: StateFolder) -> dict[str, str]:
 
 
 def ensure_secrets(folder: StateFolder, services: Collection[str], anew: Collection[str] = ()) -> Secrets:
-    """Return the secrets of ``OF_ALL`` and ``services``. Generate those that are missing, or are in ``anew``.
+    """Return the replication password, Corosync's key, and the passwords named in ``services``.
 
-    A copy without the secrets stores none of them, and raises ``DeploymentError`` unless they were fetched.
+    Those that are missing, or named in ``anew``, are generated and stored. A read-only command's state folder has its
+    secrets only in memory: it stores none, and raises ``DeploymentError`` unless they were fetched.
     """
     is_stored = folder.in_memory is None
     if folder.in_memory is not None and PASSWORDS.name not in folder.in_memory:

@@ -72,7 +72,7 @@ async def machines(deployment: Deployment, lines: Mapping[str, tuple[str, ...]])
 
 
 async def serve(lab: Lab, name: str, clusters: tuple[Cluster, ...], note: Note) -> None:
-    """Switch a machine for services on, start what was stopped, and wait until none of its services has a problem.
+    """Power on a lab's service machine, such as a repository host, start its units, and wait until they are healthy.
 
     A proxy is checked only for the instances of ``clusters``: other clusters may be down.
 
@@ -107,7 +107,7 @@ async def _wait_for_checks(deployment: Deployment, name: str, scripts: Sequence[
 
 
 def _narrow_proxies(topology: Topology, clusters: tuple[Cluster, ...]) -> Topology:
-    """Return the topology without the proxies of all other clusters than these."""
+    """Return the topology in which only these clusters keep their proxies."""
 
     def drop_proxies(cluster: Cluster) -> Cluster:
         if cluster in clusters:

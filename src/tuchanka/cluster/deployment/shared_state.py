@@ -58,7 +58,11 @@ def reach_like(applied: Topology, wanted: Topology) -> Topology:
 
 
 async def show_version(machine: Server, witnessed: str = "") -> Completed:
-    """Ask a node for the version of its state, or a witness for that of the deployment ``witnessed``."""
+    """Return the result of a command that prints the version of the deployment's state on a machine.
+
+    A witness needs the deployment's ID as ``witnessed``. The status is ``UNTOUCHED`` if tuchanka has no directory
+    there.
+    """
     return await machine.run(["sh", "-c", STATE_SCRIPT, "state", witnessed], check=False)
 
 
@@ -82,7 +86,11 @@ def choose_copy(
 async def update_copy(
     folder: StateFolder, nodes: Sequence[Server], versions: Mapping[str, Version], witnessed: Collection[Version]
 ) -> None:
-    """Fetch the whole state into ``folder``, which the caller has reserved, if a node has a newer state."""
+    """Download the deployment's whole state into ``folder`` if a node has a newer one, and record the SSH routes.
+
+    ``versions`` maps each node to its state's version, and ``witnessed`` are the versions that witnesses have
+    recorded. The caller has reserved the folder.
+    """
     if newest := to_fetch(state_copy.read_version(folder), versions, witnessed):
         packed = await next(node for node in nodes if node.name == newest).get(STATE)
         state_copy.replace_copy(folder, state_copy.unpack(packed, newest))
@@ -104,9 +112,10 @@ async def read_files(
 
 
 async def fetch_state(last: StateFolder, nodes: Sequence[Server], *, with_secrets: bool = False) -> StateFolder:
-    """Return the local copy for these nodes, as new as those that answer have it; no lock is taken.
+    """Update the local copy of the deployment's state from the nodes that answer, without a lock, and return it.
 
-    No secret is written to the copy. ``with_secrets`` fetches all but the CAs' keys, into memory.
+    ``last`` is the copy that was last used with these nodes. No secret is written to the copy. ``with_secrets``
+    fetches all but the CAs' keys, into memory.
 
     Raises:
         MachineError: no node answers.

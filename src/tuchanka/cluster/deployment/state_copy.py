@@ -35,7 +35,7 @@ LISTED_FILE = re.compile(r"-.{6}(.).. \S+ +(\d+) \S+ \S+ (.+)")
 
 
 def read_version(folder: StateFolder) -> Version:
-    """Return the version from which the copy descends, or raise ``DeploymentError`` if that record is damaged."""
+    """Return the version of the nodes' state on which this local copy is based; raise if the record is damaged."""
     text = VERSION.read(folder.path) or ""
     version = version_in(text)
     if text and not version.serial:
@@ -49,24 +49,24 @@ def write_version(folder: StateFolder, version: Version) -> None:
 
 
 def strip_id(folder: StateFolder) -> Path:
-    """Return the path of a copy without the suffix that has its deployment's ID."""
+    """Return the path of a local state folder ``NAME.ID`` without its deployment's ID: ``NAME``."""
     return folder.path.with_name(folder.path.name.partition(".")[0])
 
 
 def copy_of(namesake: StateFolder, deployment: str) -> StateFolder:
-    """Return the copy of the deployment that has this ID, and the same name as ``namesake``."""
+    """Return the local state folder ``NAME.ID`` for the ID ``deployment``, with the name of ``namesake``."""
     return StateFolder(Path(f"{strip_id(namesake)}.{deployment}"))
 
 
 def find_copies(namesake: StateFolder) -> list[StateFolder]:
-    """Return the copies of all deployments of this name whose servers are known, the last used first."""
+    """Return the local state folders named like ``namesake`` that record their servers, the last used first."""
     base = strip_id(namesake)
     files = base.parent.glob(f"{base.name}.*/{ROUTES.name}")
     return [StateFolder(file.parent) for file in sorted(files, key=lambda file: file.stat().st_mtime, reverse=True)]
 
 
 def has_route(folder: StateFolder, routes: Collection[str]) -> bool:
-    """Say whether the copy was last used with any of these servers; see ``Server.route``."""
+    """Say whether this local copy of the state was last used with a server at any of these SSH destinations."""
     return not {*routes}.isdisjoint((ROUTES.read(folder.path) or "").splitlines())
 
 
@@ -121,7 +121,10 @@ def unpack(packed: bytes, node: str) -> dict[str, tuple[bytes, int]]:
 
 
 def unpack_listed(output: bytes, node: str) -> dict[str, tuple[bytes, int]]:
-    """Like ``unpack``, for the output of the action ``read-state`` in shared_state.sh. Pure."""
+    """Return name → content and mode of a node's state files, from the output of shared_state.sh's ``read-state``.
+
+    That is tar's verbose list, an empty line, and the contents. Raise ``DeploymentError`` if it is invalid. Pure.
+    """
     listing, _, contents = output.partition(b"\n\n")
     files, stream = {}, io.BytesIO(contents)
     for line in listing.decode(errors="replace").splitlines():
@@ -149,7 +152,7 @@ def make_state_error(node: str, what: str) -> DeploymentError:
 
 @contextmanager
 def lock_copy(folder: StateFolder) -> Iterator[None]:
-    """Keep other commands of this user from replacing the copy, which takes milliseconds."""
+    """Lock the local copy of the state for a brief block, so that no other command of this user replaces it."""
     folder.path.mkdir(parents=True, exist_ok=True, mode=0o700)
     with (folder.path / "copy.lock").open("a") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
@@ -168,7 +171,7 @@ def _try_reserving(folder: StateFolder) -> IO[str] | None:
 
 
 def reserve(folder: StateFolder, who: str) -> IO[str]:
-    """Reserve the copy for one command, until the returned file is closed.
+    """Lock the local copy of the state for the command ``who``, until the returned file is closed.
 
     Raises:
         DeploymentBusy: another command of this user has it; a suspended command would write into it when it wakes.
@@ -185,9 +188,9 @@ def reserve(folder: StateFolder, who: str) -> IO[str]:
 
 
 def replace_copy(folder: StateFolder, files: dict[str, tuple[bytes, int]]) -> None:
-    """Replace a copy that the caller has reserved by a node's whole state.
+    """Replace the local copy of the deployment's state by a node's ``files``: name → content and mode.
 
-    A killed call leaves a copy without a version, which the next command replaces.
+    The caller has reserved the copy. A killed call leaves a copy without a version, which the next command replaces.
     """
     with lock_copy(folder):
         _write_files(folder, files, _list_files(folder))

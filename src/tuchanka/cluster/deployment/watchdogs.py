@@ -75,9 +75,10 @@ class Measurement:
 
 
 def rate_device(device: Device, measurement: Measurement | None, timeout_s: int) -> tuple[float, Basis]:
-    """Return a watchdog's reset time per timeout, and its basis; ``timeout_s`` would be measured now. Pure.
+    """Return a watchdog's factor (time until the reset ÷ timeout), and a word for the evidence behind it. Pure.
 
-    An outdated measurement of the same driver never shortens a timeout, but still counts if it was slow.
+    ``measurement`` is outdated if it was of other hardware or of another timeout than ``timeout_s``. An outdated
+    measurement of the same driver never shortens a timeout, but still counts if it was slow.
     """
     is_exact = device.identity in EXACT_IDENTITIES
     assumed = 1.0 if is_exact else UNMEASURED_FACTOR
@@ -158,5 +159,6 @@ def _hash(text: str) -> str:
 
 
 def _write(folder: Path, record: ResetFactors) -> None:
+    """Write the record of the watchdogs' measurements and factors, creating the state folder if needed."""
     folder.mkdir(parents=True, exist_ok=True, mode=0o700)
     RECORD.write(folder, record)
