@@ -73,7 +73,10 @@ def _merge_records(local: Incident, remote: Incident) -> Incident:
 
 
 def _has_outage_since(situation: Situation, sent_at: float, wall: float) -> bool:
-    """Say whether a long outage has begun or ended since a message. After a blackout, only the events show it."""
+    """Say whether a long unplanned outage has begun or ended between the Unix times ``sent_at`` and ``wall`` (now).
+
+    After a blackout, only the events show such an outage.
+    """
     if situation.is_planned:
         return False
     least_s = FLAPPING_DOWN_S if situation.is_flapping else DOWN_S
@@ -134,6 +137,7 @@ class Desk:
     """
 
     def __init__(self, deployment: str, cluster: Cluster, node: str, record: DeskRecord) -> None:
+        """Resume this ``node``'s tracking of the cluster's incidents from the ``record`` that survives restarts."""
         self.deployment, self.cluster, self.node = deployment, cluster, node
         self.incidents, self.settled = {**record.incidents}, {**record.settled}
         self.stopped, self.served = {*record.stopped}, {*record.served}
@@ -145,11 +149,11 @@ class Desk:
         self._disturbed_at = -math.inf
 
     def make_record(self) -> DeskRecord:
-        """Return what has to survive a restart."""
+        """Return what must survive a restart: incidents, handled event numbers, stopped nodes, served instances."""
         return DeskRecord({**self.incidents}, {**self.settled}, sorted(self.stopped), sorted(self.served))
 
     def hear(self, news: Mapping[str, News], clock: Clock) -> None:
-        """Update the incidents and the situation from the ``news`` (status) of each answering node, and our own."""
+        """Update the incidents and the situation from ``news``: node → its monitor's status, including ours."""
         for node, node_news in news.items():
             self._note_events(node, node_news.events)
             self._merge_news(node_news)
@@ -160,11 +164,11 @@ class Desk:
 
     @property
     def _is_troubled(self) -> bool:
-        """Whether the cluster lacks a copy or its writes, or has had a fault or symptom since it was last calm."""
+        """Whether the cluster lacks a copy or writes, or has had a fault or symptom that is not yet handled."""
         return "troubled_s" in self._since
 
     def _note_events(self, node: str, latest: Sequence[NodeEvent]) -> None:
-        """Keep a node's latest events, and note from them whether its cluster software was told to stop."""
+        """Store a node's latest events, and note from them whether its cluster software was told to stop."""
         # The start of a long story may have left the node's latest events.
         story_start = [event for event in self.situation.story if event.node == node][:100]
         self._events[node] = sorted({*story_start, *latest})
@@ -175,7 +179,7 @@ class Desk:
                 self.stopped.discard(node)
 
     def _merge_news(self, news: News) -> None:
-        """Merge another monitor's incidents, handled events and instances that have served into our records."""
+        """Merge a monitor's status into ours: its incidents, handled event numbers, and instances seen in service."""
         self.served |= {instance for instance, copy in news.copies.items() if copy.standbys and copy.has_vip}
         for node, number in news.settled.items():
             self.settled[node] = max(number, self.settled.get(node, 0))
@@ -207,7 +211,7 @@ class Desk:
         return Situation(self.cluster, service, news, story, outages, stopped=stopped, is_flapping=is_flapping)
 
     def _restart_durations(self, story: Sequence[NodeEvent]) -> None:
-        """Reset the timers of calm and of downtime if new events in ``story`` interrupt them."""
+        """Restart the timers of quiet time and of downtime if new events in the incident's ``story`` end them."""
         new_events = {*story} - {*self.situation.story}
         if any(event.role != "note" or event.kind in {"stopped", "cluster-stopped"} for event in new_events):
             self._since.pop("calm_s", None)
@@ -215,7 +219,7 @@ class Desk:
             self._since.pop("down_s", None)  # the time for which the cluster was stopped is not the start's fault
 
     def _has_unexcused_copy(self, instances: Sequence[Instance], situation: Situation) -> bool:
-        """Say whether a copy of these instances is missing although no one has told it to stop."""
+        """Say whether a copy of these instances is out of service without an orderly stop of it or of its node."""
         return any(
             node not in self.stopped and not _was_told_to_stop(node, instance.name, situation.story)
             for instance in instances
@@ -228,7 +232,10 @@ class Desk:
             self.settled[node] = max([self.settled.get(node, 0), *(event.number for event in events)])
 
     def advance_service(self, findings: Sequence[str], clock: Clock) -> list[Incident]:
-        """Open, update or close the incident about writes and redundancy; return it if we must send a message."""
+        """Open, update or close the incident about writes and redundancy; return it if this node must notify.
+
+        The result is otherwise empty. ``findings`` are the texts of the cluster's present problems, for the message.
+        """
         situation, is_open = replace(self.situation, findings=findings), self._is_open(SERVICE)
         is_calm, is_excused = situation.calm_s >= CALM_S, not self._is_troubled or situation.is_planned
         if is_calm and is_excused and not is_open:
@@ -273,7 +280,11 @@ class Desk:
         return incidents
 
     def _continue_service(self, situation: Situation, clock: Clock) -> list[Incident]:
-        """Return the open availability incident if an update or a reminder is due; none is while it may close."""
+        """Return the open incident about writes and redundancy with a new message if one is due, or else nothing.
+
+        None is due while the cluster is healthy or writes have just resumed, as the incident may close; unless a link
+        flaps.
+        """
         report, incident, service = report_service(situation), self.incidents[SERVICE], situation.service
         if situation.is_flapping:  # the severity only rises, or each drop would take two messages
             severity = max(report.severity, incident.message["severity"], key=SEVERITIES.index)
@@ -285,6 +296,7 @@ class Desk:
         return self._update_or_remind(SERVICE, report, clock)
 
     def _is_open(self, subject: str) -> bool:
+        """Say whether there is an open incident about the subject: ``SERVICE``, or an alarm's key."""
         return subject in self.incidents and self.incidents[subject].is_open
 
     def _is_sender(self, subject: str, clock: Clock) -> bool:
@@ -298,7 +310,7 @@ class Desk:
         return next(ready, "") == self.node
 
     def _update_or_remind(self, subject: str, report: Report, clock: Clock) -> list[Incident]:
-        """Return the incident with a new message if its severity or its facts change, or a reminder is due."""
+        """Return the incident with a new message if its severity or facts change, or a reminder is due; else none."""
         incident = self.incidents[subject]
         if report.severity != incident.message["severity"] or not {*report.marks} <= {*incident.marks}:
             return [self._write_message(subject, "updated", report, clock)]
@@ -307,7 +319,11 @@ class Desk:
         return []
 
     def _write_message(self, subject: str, state: str, report: Report, clock: Clock, age_s: float = 0.0) -> Incident:
-        """Record and return the subject's incident with a new message. One that is opened began ``age_s`` ago."""
+        """Create the next notification for an incident; store and return the incident with it, without sending it.
+
+        ``subject`` is ``SERVICE`` or an alarm's key. ``state`` is opened, updated, reminder or closed; an incident
+        that is opened began ``age_s`` seconds ago.
+        """
         last = self.incidents.get(subject)
         sent_at = max(clock.wall, last.sent_at + 0.001) if last else clock.wall
         if last is None or state == "opened":
@@ -338,6 +354,6 @@ class Desk:
             "event_action": "resolve" if is_closed else "trigger",
         }
         peak = max(last.peak, report.severity, key=SEVERITIES.index)
-        marks = sorted({*last.marks, *report.marks})
-        self.incidents[subject] = Incident(message, last.began_at, sent_at, peak, marks)
+        reported_facts = sorted({*last.marks, *report.marks})
+        self.incidents[subject] = Incident(message, last.began_at, sent_at, peak, reported_facts)
         return self.incidents[subject]

@@ -18,16 +18,21 @@ class Loss(NamedTuple):
     reason: str
 
     def describe(self, instance: str) -> str:
-        """Return the line of a message."""
+        """Return a notification's line that says whether the instance has lost acknowledged commits, and why."""
         words = {"no": "none was lost", "unknown": "unknown whether any were lost", "yes": "some were LOST"}
         return f"{instance}: {words[self.verdict]} ({self.reason})"
 
 
 def judge_loss(instance: Instance, story: Sequence[NodeEvent], outages: Sequence[Outage], primaries: int) -> Loss:
-    """Return the worst answer for the promotions in a story, which begins with a whole cluster."""
+    """Return whether an instance has lost acknowledged commits: the worst verdict of its promotions, with a reason.
+
+    ``story`` are the events since the cluster was last healthy, and ``primaries`` is the number of its primaries now.
+    """
     events = [event for event in story if event.instance in {"", instance.name}]
-    own = [outage for outage in outages if outage.instance == instance.name]
-    losses = [_judge_promotion(instance, event, events, own) for event in events if event.kind == "promoted"]
+    instance_outages = [outage for outage in outages if outage.instance == instance.name]
+    losses = [
+        _judge_promotion(instance, event, events, instance_outages) for event in events if event.kind == "promoted"
+    ]
     if primaries != 1:
         losses.insert(0, Loss("unknown", "there are two primaries" if primaries else "no primary answers"))
     losses.append(Loss("no", "the primary has not changed"))
@@ -37,6 +42,7 @@ def judge_loss(instance: Instance, story: Sequence[NodeEvent], outages: Sequence
 def _judge_promotion(
     instance: Instance, promotion: NodeEvent, events: Sequence[NodeEvent], outages: Sequence[Outage]
 ) -> Loss:
+    """Return whether a promotion has lost acknowledged commits (yes, no or unknown), with the evidence for that."""
     node, time = promotion.node, promotion.time
     outage = next((outage for outage in outages if outage.end and outage.began <= time <= outage.end.latest), None)
     if outage is None:
@@ -57,7 +63,11 @@ def _judge_promotion(
 
 
 def _find_command(node: str, before: Sequence[NodeEvent], during: Sequence[NodeEvent]) -> str:
-    """Return what a command has done before a promotion. Its start proves nothing: it may be refused."""
+    """Return a sentence if a tuchanka command may have chosen the data that ``node`` was promoted with, else "".
+
+    ``before`` are the events before the promotion, and ``during`` those of them within the outage. A command's mere
+    start proves nothing: it may be refused.
+    """
     if any(event.kind == "data-chosen" and event.node == node for event in before):
         return "a command has chosen the data; its output says what was given up"
     may_go_back = any(event.command in MAY_GO_BACK for event in before)
@@ -67,10 +77,13 @@ def _find_command(node: str, before: Sequence[NodeEvent], during: Sequence[NodeE
 
 
 def _find_doubt(instance: Instance, promotion: NodeEvent, before: Sequence[NodeEvent], outage: Outage) -> str:
-    """Return why the cluster's own rules may not have chosen the new primary; empty if they have."""
+    """Return why a promotion may have lost commits despite synchronous replication; empty for a normal failover.
+
+    ``before`` are the events before the promotion, and ``outage`` is the outage that it has ended.
+    """
     node, during = promotion.node, [event for event in before if event.time >= outage.began]
-    if deed := _find_command(node, before, during):
-        return deed
+    if command_reason := _find_command(node, before, during):
+        return command_reason
     if any(event.kind == "restore" and event.node == node for event in during):
         return f"the data on {node} was replaced"
     if any(event.kind == "storage-failed" and event.node == node for event in before):

@@ -47,24 +47,24 @@ class Outage:
 
     @property
     def began(self) -> float:
-        """The estimated start."""
+        """The estimated start as a Unix time: the middle between its earliest and latest bound."""
         return sum(self.start) / 2
 
     @property
     def ended(self) -> float | None:
-        """The estimated end."""
+        """The estimated end as a Unix time, the middle between its bounds; ``None`` if the outage has not ended."""
         return max(sum(self.end) / 2, self.began) if self.end else None
 
     @property
     def range_s(self) -> tuple[int, int] | None:
-        """The least and the greatest duration, if the estimate is not precise."""
+        """The least and the greatest possible duration in seconds; ``None`` if they are close, or there is no end."""
         if self.end is None:
             return None
         least, most = max(self.end.earliest - self.start.latest, 0), self.end.latest - self.start.earliest
         return (math.floor(least), math.ceil(most + RECONNECT_S)) if most - least > PRECISE_S else None
 
     def describe(self) -> str:
-        """Return a sentence with the duration."""
+        """Return a sentence on how long the instance had no reachable primary, or that it still has none."""
         if self.ended is None:
             return f"{self.instance} has had no reachable primary since then, as far as these logs show"
         duration = f"about {format_duration(self.ended - self.began)}"
@@ -122,6 +122,7 @@ class _Course:
     """Follows the primary of one instance, and collects the signs of its end."""
 
     def __init__(self, instance: Instance) -> None:
+        """Begin to follow an instance's primary: ``signs`` collects failure events, and ``gaps`` the outages."""
         self.instance, self.primary, self.is_serving = instance, "", False
         self.signs: list[NodeEvent] = []
         self.gaps: list[_Gap] = []
@@ -144,7 +145,7 @@ class _Course:
             self.signs.append(event)
 
     def list_outages(self) -> Iterator[Outage]:
-        """Yield the outages so far."""
+        """Yield the instance's outages in the events so far, with bounds for their times; the last may be open."""
         name, is_synchronous = self.instance.name, bool(self.instance.synchronous)
         for gap in self.gaps:
             # A primary that has lost its standby also replays the commits that were still waiting.
@@ -161,7 +162,7 @@ class _Course:
             yield Outage(name, start, None, self.primary)
 
     def _has_detour(self, gap: _Gap) -> bool:
-        """Say whether another node's proxy has still reached a primary that had lost the client network."""
+        """Say whether clients could still reach a primary without client network, through another node's proxy."""
         proxies = {*self.instance.proxy.machines} - {gap.old} if self.instance.proxy else set()
         return not proxies.isdisjoint(self.instance.nodes) and any(sign.kind == CUT_OFF for sign in gap.signs)
 
@@ -174,12 +175,15 @@ class _Course:
         return event.machine == self.primary
 
     def _forget_doubts(self) -> None:
-        """Discard the failure events as outlived by the primary, unless one has surely ended a known primary."""
+        """Clear the pending failure events as survived by the primary, unless one proves a known primary's end."""
         if self.primary == ANOTHER or not any(sign.kind in ENDS_SERVICE for sign in self.signs):
             self.signs = []
 
     def _close_gap(self, end: Bounds, new: str) -> bool:
-        """Record an outage up to ``end`` if failure events are pending, and return whether there were any."""
+        """Turn the pending failure events into an outage, and clear them; return whether an outage was recorded.
+
+        ``end`` bounds the time of its end, and ``new`` is the node of the primary after it.
+        """
         # A node that was itself cut off has also taken the primary for lost.
         signs = [sign for sign in self.signs if sign.node == new or sign.machine != new]
         if signs:
@@ -195,7 +199,10 @@ class _Course:
             self.primary, self.is_serving = event.node, False
 
     def _note_serving(self, event: NodeEvent) -> None:
-        """Note that a monitor has seen a primary serve: end and confirm the outage, and merge failed attempts."""
+        """Handle the event that a monitor has seen a primary serve clients: end the outage, and refine its end time.
+
+        Outages just before it, after which a primary opened but never served, are merged into it.
+        """
         is_same = event.node == self.primary
         if is_same:
             self._forget_doubts()
@@ -217,7 +224,11 @@ class _Course:
             del self.gaps[-2]
 
     def _note_standby(self, event: NodeEvent) -> None:
-        """Note that a standby streams. As standbys cascade, assume a primary only where no log could show one."""
+        """Handle the event that a standby streams, which shows that a primary exists.
+
+        A known primary has then survived its failure events. Standbys may cascade, so only where no log could show
+        the primary, the outage ends with a primary on an unknown node (``ANOTHER``).
+        """
         if self.primary and (self.primary != event.node or self.logged.issuperset(self.instance.nodes)):
             self._forget_doubts()
             return
@@ -227,9 +238,10 @@ class _Course:
 
 
 def _bound_start(signs: Sequence[NodeEvent], last_commit: float, end: float, *, is_synchronous: bool) -> Bounds:
-    """Return the earliest and the latest start of an outage, given its failure events (``signs``).
+    """Return the earliest and the latest Unix time at which an outage began, from its failure events (``signs``).
 
-    A commit refutes earlier events, except the monitor's, as a job may be local. A synchronous primary acknowledges
+    ``end`` is the outage's latest end, and ``last_commit`` the time of the old primary's last known commit, or 0. A
+    commit refutes earlier events, except the monitor's, as a job may be local. A synchronous primary acknowledges
     nothing once it is cut off; another primary may go on, if its own log says so.
     """
     ended_at = min((sign.time for sign in signs if sign.kind in ENDS_SERVICE), default=signs[-1].time)
@@ -246,11 +258,11 @@ def _bound_start(signs: Sequence[NodeEvent], last_commit: float, end: float, *, 
         elif (sign.kind in certain or (sign.kind in POLLED and sign.waited_s)) and noticed > last_commit - 1:
             latest = min(latest, max(noticed, last_commit))
     # Signs that were seen to begin describe one moment, if their bounds overlap.
-    seen = [sign.since for sign in signs if 0 < sign.since <= latest <= sign.time - sign.waited_s + 0.001]
-    earliest = max(seen, default=latest)
+    last_good_times = [sign.since for sign in signs if 0 < sign.since <= latest <= sign.time - sign.waited_s + 0.001]
+    earliest = max(last_good_times, default=latest)
     for sign in signs:
         noticed = sign.time - sign.waited_s
-        if sign.kind in POLLED | SILENCES and (noticed < earliest or (noticed <= latest and not seen)):
+        if sign.kind in POLLED | SILENCES and (noticed < earliest or (noticed <= latest and not last_good_times)):
             earliest = min(earliest, sign.since or noticed - NOTICE_S)
     return Bounds(max(earliest, last_commit) if last_commit <= latest else earliest, latest)
 

@@ -68,7 +68,7 @@ class Situation:
 
     @property
     def changes(self) -> tuple[OpenChange, ...]:
-        """The cluster's open changes."""
+        """The cluster's begun and unfinished operations, such as an upgrade, merged from the nodes that answer."""
         return join_changes(self.cluster.name, (news.changes for news in self.news.values()))
 
     @property
@@ -79,7 +79,10 @@ class Situation:
 
     @property
     def is_planned(self) -> bool:
-        """Whether all that has happened follows from an orderly stop or from a command."""
+        """Whether an orderly stop or a tuchanka command explains all events since the cluster was last healthy.
+
+        A fault, a failed rejoin, or a long outage that nothing explains makes it false.
+        """
         if self.down_s and any(change.has_control and change.state == "unfinished" for change in self.changes):
             return False
         if self.unexcused_s >= DOWN_S:
@@ -121,7 +124,11 @@ class Report:
 
 
 def report_service(now: Situation) -> Report:
-    """Return the notification about lost writes or redundancy: its cause, outages, lost commits and remedy."""
+    """Return the notification about lost writes or redundancy: its cause, outages, lost commits and remedy.
+
+    ``now`` is the cluster's present situation. The report also lists its key facts; a new one justifies another
+    message.
+    """
     causes, absent = find_causes(now.story), now.absent
     lines = [*map(_format_event, causes), *(f"the {change.subject}" for change in now.changes if change.has_control)]
     if not (lines or now.is_planned):
@@ -129,8 +136,8 @@ def report_service(now: Situation) -> Report:
     refusals, losses = _find_failed_starts(now.story), _judge_losses(now)
     lines = [*lines[: MOST_LINES - len(refusals)], *map(_format_event, refusals)]
     lines = lines or ["planned work" if now.is_planned else "no node has recorded a cause"]
-    futile = () if now.service.has_writes else ("promoted", "rejoined")
-    actions = (event for event in now.story if event.role == "action" and event.kind not in futile)
+    omitted_kinds = () if now.service.has_writes else ("promoted", "rejoined")
+    actions = (event for event in now.story if event.role == "action" and event.kind not in omitted_kinds)
     latest_actions = {(event.kind, event.machine, event.text[:24]): event for event in actions}
     state = [f"{node} does not answer" for node in absent]
     rejoins = {node: _read_rejoin(now, node) for node, news in now.news.items() if news.rejoin}
@@ -146,17 +153,17 @@ def report_service(now: Situation) -> Report:
         *_make_section("Acknowledged commits", (loss.describe(name) for name, loss in losses.items())),
         *_make_section("Now", () if now.service.is_whole else [*state, *now.findings]),
     ]
-    need, action = _follow_change(now) or _choose_action(now, causes)
-    if now.is_flapping and not need:
+    help_needed, action = _follow_change(now) or _choose_action(now, causes)
+    if now.is_flapping and not help_needed:
         status = f"'tuchanka status {now.cluster.name}'"
         action = f"To do: check the cable, the switch port and the driver of that link. Then run {status}."
     machines = [*dict.fromkeys([*(event.machine for event in causes), *absent])]
     kinds = [*dict.fromkeys(event.kind for event in causes)]
     severity = "critical" if now.down_s >= DOWN_S and not now.is_planned else "warning"
-    marks = [*filter(None, [need]), *machines, *(kind for kind in kinds if not kind.startswith("node-"))]
-    marks += (f"start on {event.node}" for event in refusals)
-    marks += (f"loss of {name}" for name, loss in losses.items() if loss.verdict == "yes")
-    return Report(severity, now.service.summary, details, action, now.cluster.name, "", kinds, machines, marks)
+    key_facts = [*filter(None, [help_needed]), *machines, *(kind for kind in kinds if not kind.startswith("node-"))]
+    key_facts += (f"start on {event.node}" for event in refusals)
+    key_facts += (f"loss of {name}" for name, loss in losses.items() if loss.verdict == "yes")
+    return Report(severity, now.service.summary, details, action, now.cluster.name, "", kinds, machines, key_facts)
 
 
 def report_alarm(service: Service, judged: Judged) -> Report:
@@ -201,7 +208,10 @@ def _skip_restarts(story: Sequence[NodeEvent], *, has_command: bool) -> Iterator
 
 
 def find_causes(story: Sequence[NodeEvent]) -> list[NodeEvent]:
-    """Return the first event of each kind for each machine, without those that a more specific event explains."""
+    """Return the root causes among an incident's events: the faults, else the silent nodes, else other symptoms.
+
+    Only the first event of each kind and machine counts, and none that a more specific event explains.
+    """
     causes: dict[tuple[str, str], NodeEvent] = {}
     for event in (event for event in story if event.role in {"fault", "symptom"}):
         if not any((kind, event.machine) in causes for kind in FOLLOWS.get(event.kind, ())):
@@ -214,7 +224,10 @@ def find_causes(story: Sequence[NodeEvent]) -> list[NodeEvent]:
 
 
 def _follow_change(now: Situation) -> tuple[str, str] | None:
-    """Return the help needed and the advice if a change overrides the cluster and matters; otherwise ``None``."""
+    """Return a label for the help needed (or "") and the advice, if an operation controls the cluster's servers.
+
+    Return ``None`` without such an operation, such as an upgrade, or if it is running and the cluster is healthy.
+    """
     change = next((change for change in now.changes if change.has_control), None)
     if change is None or (change.state == "running" and now.service.is_whole):
         return None
@@ -226,7 +239,10 @@ def _follow_change(now: Situation) -> tuple[str, str] | None:
 
 
 def _choose_action(now: Situation, causes: Sequence[NodeEvent]) -> tuple[str, str]:
-    """Return what kind of help the cluster needs, which is empty for none, and the message's last line."""
+    """Return a label for the help that the cluster needs (empty for none), and the notification's "To do" line.
+
+    ``now`` is the cluster's present situation, and ``causes`` are the events that have caused the incident.
+    """
     cluster, absent = now.cluster, " and ".join(now.absent)
     status, restore = f"'tuchanka status {cluster.name}'", f"'tuchanka restore {cluster.name}'"
     if now.service.is_whole:
@@ -258,5 +274,6 @@ def _format_event(event: NodeEvent) -> str:
 
 
 def _make_section(heading: str, lines: Iterable[str]) -> list[str]:
+    """Return a notification's heading and at most ``MOST_LINES`` bulleted lines; nothing if there are no lines."""
     items = [f"- {line}" for line in lines][:MOST_LINES]
     return [f"{heading}:", *items] if items else []

@@ -19,12 +19,16 @@ class Service:
 def judge_service(
     instances: Iterable[Instance], node: str, news: Mapping[str, News], *, may_be_busy: bool = True
 ) -> Service:
-    """Return the state of all instances, the worst first, as ``node`` sees it."""
+    """Return whether all instances accept writes and have all standbys, with their summaries, the worst first.
+
+    ``news`` maps each node that answers ``node`` to its monitor's status. With ``may_be_busy``, a streaming standby
+    counts as evidence that a silent primary works.
+    """
     services = [
         _judge_instance(
             instance,
             node,
-            {name: told.copies[instance.name] for name, told in news.items() if instance.name in told.copies},
+            {name: status.copies[instance.name] for name, status in news.items() if instance.name in status.copies},
             may_be_busy=may_be_busy,
         )
         for instance in instances
@@ -35,6 +39,11 @@ def judge_service(
 
 
 def _judge_instance(instance: Instance, node: str, copies: Mapping[str, CopyNews], *, may_be_busy: bool) -> Service:
+    """Return whether the instance accepts writes and has all standbys, with a summary, as seen from ``node``.
+
+    ``copies`` maps each answering node to its server's status. With ``may_be_busy``, a streaming standby counts as
+    evidence that a silent primary works.
+    """
     writes = f"writes to {instance.name}"
     primaries = [name for name, copy in copies.items() if copy.role == "primary"]
     if len(primaries) > 1:
@@ -51,6 +60,10 @@ def _judge_instance(instance: Instance, node: str, copies: Mapping[str, CopyNews
 
 
 def _judge_primary(instance: Instance, node: str, copies: Mapping[str, CopyNews]) -> Service:
+    """Return whether the only primary, on ``node``, accepts writes and has all standbys, with a summary.
+
+    ``copies`` maps each answering node to its server's status.
+    """
     writes, primary = f"writes to {instance.name}", copies[node]
     missing = [name for name in instance.nodes if name != node and name not in primary.standbys]
     if primary.is_blocked:
@@ -72,8 +85,12 @@ def _judge_primary(instance: Instance, node: str, copies: Mapping[str, CopyNews]
 
 
 def list_lost_copies(instance: Instance, news: Mapping[str, News]) -> list[str]:
-    """Return the nodes whose copy does not do its part. Without a primary, a standby's part is to wait."""
-    copies = {node: told.copies[instance.name] for node, told in news.items() if instance.name in told.copies}
+    """Return the nodes whose copy is neither a primary with its VIP nor a streaming standby.
+
+    Without a primary, any running standby counts as working. ``news`` maps each answering node to its monitor's
+    status.
+    """
+    copies = {node: status.copies[instance.name] for node, status in news.items() if instance.name in status.copies}
     primaries = {node: copy for node, copy in copies.items() if copy.role == "primary"}
     working = {node for node, copy in copies.items() if copy.streams or (copy.role == "standby" and not primaries)}
     working.update(node for node, copy in primaries.items() if copy.has_vip)

@@ -36,7 +36,7 @@ def _confirm_resets(events: Sequence[NodeEvent]) -> list[NodeEvent]:
 
 
 def add_flapping(events: Sequence[NodeEvent]) -> tuple[list[NodeEvent], float]:
-    """Add an event where a link begins to flap; also return from when all links count as steady."""
+    """Return the events plus one wherever a link begins to flap, and the Unix time from which all count as steady."""
     result, drops, steady_at = [], dict[tuple[str, str, str], list[float]](), 0.0
     for event in events:
         result.append(event)
