@@ -43,6 +43,6 @@ def list_ended(keys: Iterable[str], alarms: Sequence[Judged], *, complete: bool)
 
 
 def date_alarms(earlier: AlarmOnsets, alarms: Iterable[Judged], now: float) -> AlarmOnsets:
-    """Return key and severity of each active alarm → its onset; a changed severity starts anew at ``now``."""
+    """Return (key, severity) → onset time for each active alarm: its time in ``earlier``, or else ``now``."""
     keys = ((judged.key, judged.alarm.severity) for judged in alarms if judged.on)
     return {key: earlier.get(key, now) for key in keys}

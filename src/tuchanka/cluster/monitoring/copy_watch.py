@@ -68,11 +68,15 @@ class CopyWatch:
 
     @property
     def expects_service(self) -> bool:
-        """Whether the copy may serve clients again at any moment."""
+        """Whether the server doesn't serve clients, but was promoted or interrupted less than ``OPENING_S`` ago."""
         return not self._serving and 0 <= self.seen_at - max(self.opened_at, self._interrupted_at) < OPENING_S
 
     def note_sample(self, sample: Sample | None, news: CopyNews, time: float, *, has_link: bool) -> list[NodeEvent]:
-        """Return the events since the previous sample. A server that runs and does not answer may only be busy."""
+        """Update the watch with a local server's sample at the Unix ``time``; return the events since the last one.
+
+        ``sample`` is ``None`` without an answer, and ``news`` has the server's role. A server that runs and does not
+        answer may only be busy, so that is no event.
+        """
         events = []
         if self._has_link and not has_link:
             text = f"{self.node} has lost its network link"
@@ -97,12 +101,19 @@ class CopyWatch:
         return events
 
     def note_steady(self, time: float) -> None:
-        """Note that nothing has changed until this time, at which the kernel has reported a change of the network."""
+        """Note that the server's last known state still held at ``time``, unless the server has stopped answering.
+
+        The kernel has reported a network change at that time, so a resulting outage began no earlier.
+        """
         if not self._mute_since:
             self.seen_at = time
 
     def note_vip(self, address: str, time: float, *, has_failed: bool, link_problem: str = "") -> list[NodeEvent]:
-        """Return the events after a standby's attempt to connect to the VIP, given its client link's problem."""
+        """Count a standby's attempt to connect to the primary's VIP, and return the resulting event, if any.
+
+        That is ``vip-lost`` after ``VIP_FAILURES`` failures in a row, and ``vip-reached`` at the next success.
+        ``link_problem`` is a known fault of the client network, which the event names as the cause.
+        """
         was_lost, probes = self.vip_failures >= VIP_FAILURES, self._vip_probes
         self.vip_failures = self.vip_failures + 1 if has_failed else 0
         self._vip_probes = [*probes[:2], time] if has_failed else [time]
@@ -118,22 +129,27 @@ class CopyWatch:
         return []
 
     def _follow_service(self, sample: Sample | None, news: CopyNews, time: float) -> Iterator[NodeEvent]:
-        lack = self._describe_lack(news)
+        """Track whether the local server serves clients; yield ``serving`` or ``interrupted`` when that changes.
+
+        A new primary that still doesn't serve after ``OPENING_S`` is ``interrupted``, too.
+        """
+        obstacle = self._describe_lack(news)
         is_restarted = bool(self._serving and sample and sample.started != self._serving.started)
-        if self._serving and (lack or is_restarted):
-            self._serving, self._interrupted_at, text = None, time, f"{self.instance} {lack or 'was restarted'}"
+        if self._serving and (obstacle or is_restarted):
+            self._serving, self._interrupted_at, text = None, time, f"{self.instance} {obstacle or 'was restarted'}"
             yield self._make_event("interrupted", text, self._mute_since or time, since=self.seen_at)
         if self._serving or not sample:
             return
         is_setup = sample.timeline == 1 and not self._interrupted_at
-        if not lack and not news.is_blocked:
+        if not obstacle and not news.is_blocked:
             self._serving, self._is_opening, text = sample, False, f"{self.instance} serves clients"
             yield self._make_event("serving", text, time, since=self.seen_at, last_commit=sample.last_commit)
         elif not is_setup and self._is_opening and time > self.opened_at + OPENING_S:
-            self._is_opening, text = False, f"{self.instance} {lack or 'waits for a synchronous standby'}"
+            self._is_opening, text = False, f"{self.instance} {obstacle or 'waits for a synchronous standby'}"
             yield self._make_event("interrupted", text, time)
 
     def _describe_lack(self, news: CopyNews) -> str:
+        """Return why the local server can't serve clients as the primary, as a predicate; empty if it can."""
         if news.role != "primary":
             return "no longer runs as the primary"
         if not self._has_link:
@@ -141,10 +157,12 @@ class CopyWatch:
         return "" if news.has_vip else "does not have its VIP"
 
     def _make_event(self, kind: str, text: str, time: float, **facts: Any) -> NodeEvent:
+        """Return an event about this node's copy of the instance; ``facts`` are further fields of the event."""
         return NodeEvent(time, self.node, kind, self.node, self.instance, text, **facts)
 
 
 def _list_changes(was: Sample, now: Sample) -> Iterator[str]:
+    """Yield the kinds of the events, such as ``promoted``, between two consecutive samples of a local server."""
     if now.receiver and (now.started, now.receiver) != (was.started, was.receiver):
         yield "rejoined"
     if not now.timeline:

@@ -50,7 +50,10 @@ LONGEST_PAUSE_S, FAILURES_REPORTED = 60, 5
 
 
 def _watch_copy(monitor: Monitor, instance: Instance) -> None:
-    """Sample a local server and its links forever; from a standby, also probe the primary's VIP."""
+    """Sample a local PostgreSQL server and the network links forever, and give the results to the monitor.
+
+    A standby also probes the primary's VIP. A change wakes the thread that exchanges status with the other nodes.
+    """
     session = Session(instance.paths.sockets, instance.port, "tuchanka-monitor")
     last: Sample | None = None
     node, last_links = monitor.settings.cluster.node(monitor.settings.node), tuple[link_settings.LinkState, ...]()
@@ -175,7 +178,10 @@ def _serve_port(port: int, make_server: Callable[[], sockets.MonitorServer]) -> 
 
 
 def _list_duties(monitor: Monitor, complaints: dict[str, str]) -> list[Callable[[], None]]:
-    """Return the loop of each thread. Each receiver has its own, so a receiver that hangs delays no other."""
+    """Return the endless loop of each monitor thread; ``complaints`` collects each receiver's delivery problem.
+
+    Each receiver of notifications has its own thread, so one that hangs delays no other.
+    """
     settings = monitor.settings
     duties: list[Callable[[], None]] = [
         *(partial(_watch_copy, monitor, settings.cluster.instance(name)) for name in monitor.copies),
@@ -206,7 +212,11 @@ def _send_tests(settings: MonitorSettings, receivers: Sequence[Receiver]) -> int
 
 
 def run_monitor(join: Join) -> int:
-    """Run the program. The daemon ends when a thread has failed or its settings change, and systemd restarts it."""
+    """Run a node's monitor daemon, or send a test message with the argument ``test``; return the exit status.
+
+    ``join`` is the stack's function from the nodes' reports to the cluster's state. The daemon ends when a thread has
+    failed or its settings change, and systemd restarts it.
+    """
     logging.basicConfig(level=logging.INFO, format="%(message)s")
     texts = Path(SETTINGS).read_text(encoding="utf-8"), read_text(RECEIVERS)
     settings, receivers = read_settings(texts[0]), read_receivers(texts[1])

@@ -8,7 +8,7 @@ WIDTH = 24
 
 
 def dashboard() -> dict[str, Any]:
-    """Return it as Grafana imports it; which Prometheus it reads, and which clusters it shows, are chosen there."""
+    """Return the Grafana dashboard as importable JSON data; its Prometheus source and clusters are variables."""
     of_cluster = '{cluster=~"$cluster"}'
     stats = [
         _stat("Healthy", f"tuchanka_cluster_healthy{of_cluster}", "{{cluster}}", bad_below=1),
@@ -50,7 +50,7 @@ def dashboard() -> dict[str, Any]:
 
 
 def _instances(figure: str) -> str:
-    """Return the query for a figure of instances, each with its ``name``.
+    """Return the PromQL query for a per-instance metric (``figure``), with the instance in the label ``name``.
 
     Prometheus has a label ``instance`` of its own, the address that it reads. Without ``honor_labels`` ours is called
     ``exported_instance`` there.
@@ -60,6 +60,7 @@ def _instances(figure: str) -> str:
 
 
 def _placed(panels: list[dict[str, Any]], *, columns: int, height: int, top: int) -> list[dict[str, Any]]:
+    """Return the Grafana panels with grid positions: ``columns`` in each row, from the grid row ``top`` down."""
     width = WIDTH // columns
     return [
         {**panel, "gridPos": {"x": n % columns * width, "y": top + n // columns * height, "w": width, "h": height}}
@@ -68,6 +69,7 @@ def _placed(panels: list[dict[str, Any]], *, columns: int, height: int, top: int
 
 
 def _stat(title: str, query: str, legend: str, *, bad_below: int = 0, bad_from: int = 0) -> dict[str, Any]:
+    """Return a Grafana stat panel: red below ``bad_below`` (shown as yes or no), or else red from ``bad_from``."""
     first, then, at = (BAD, GOOD, bad_below) if bad_below else (GOOD, BAD, bad_from)
     steps = [{"color": first, "value": None}, {"color": then, "value": at}]
     words = {"0": {"text": "no"}, "1": {"text": "yes"}} if bad_below else {}
@@ -80,10 +82,12 @@ def _stat(title: str, query: str, legend: str, *, bad_below: int = 0, bad_from: 
 
 
 def _lines(title: str, query: str, legend: str, unit: str) -> dict[str, Any]:
+    """Return a Grafana time series panel that draws a Prometheus query as steps."""
     defaults = {"unit": unit, "min": 0, "custom": {"lineInterpolation": "stepAfter", "fillOpacity": 10}}
     return {**_panel("timeseries", title, query, legend), "fieldConfig": {"defaults": defaults}}
 
 
 def _panel(kind: str, title: str, query: str, legend: str) -> dict[str, Any]:
+    """Return a Grafana panel of the type ``kind`` with one Prometheus query."""
     target = {"refId": "A", "expr": query, "legendFormat": legend, "datasource": SOURCE}
     return {"type": kind, "title": title, "datasource": SOURCE, "targets": [target]}

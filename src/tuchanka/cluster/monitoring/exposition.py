@@ -31,7 +31,7 @@ def as_figures(found: Iterable[Judged]) -> tuple[Metric, ...]:
 
 
 def with_alarms(found: Sequence[Metric]) -> tuple[Metric, ...]:
-    """Return the metrics, followed by a gauge for each alarm that is judged by them."""
+    """Return the metrics, followed by a ``tuchanka_alarm`` gauge (1 if active) for each alarm rule on them."""
     return (*found, *as_figures(judge_alarms(found)))
 
 

@@ -29,7 +29,7 @@ class Memory:
 
 
 def encode_memory(memory: Memory) -> dict[str, Any]:
-    """Return the memory as a JSON object."""
+    """Return the state that a monitor keeps over restarts (incidents, last server samples) as a JSON object."""
     copies = {
         COPY + instance: {**asdict(sample), "lacks_vip": lacks_vip}
         for instance, (sample, lacks_vip) in memory.copies.items()
@@ -39,7 +39,7 @@ def encode_memory(memory: Memory) -> dict[str, Any]:
 
 
 def decode_memory(members: Mapping[str, Any]) -> Memory:
-    """Return the memory in a JSON object, and ignore members that have no field."""
+    """Return the state that a monitor keeps over restarts from its JSON object; unknown keys are ignored."""
     desk = members.get("desk", {})
     incidents = {subject: build(Incident, incident) for subject, incident in desk.get("incidents", {}).items()}
     copies = {

@@ -65,7 +65,10 @@ class Monitor:
     def note_sample(
         self, instance: str, sample: Sample | None, news: CopyNews, wall: float, *, has_link: bool = True
     ) -> None:
-        """Log the events since a local server's last sample, and remember the sample that was taken at ``wall``."""
+        """Log the events since a local server's last sample, and store the new one, taken at the Unix time ``wall``.
+
+        ``sample`` is ``None`` if the server gave no answer, and ``news`` has its role and replication status.
+        """
         watch = self.watches[instance]
         self.log_events(watch.note_sample(sample, news, wall, has_link=has_link))
         record = CopyRecord(watch.last, watch.vip_failures >= VIP_FAILURES)
@@ -113,7 +116,7 @@ class Monitor:
             self._lock.notify_all()
 
     def wait_for_news(self) -> None:
-        """Wait until the next exchange with the other nodes has ended, for at most ``ALERT_S``."""
+        """Wait until the next status exchange with the other nodes' monitors has ended, for at most ``ALERT_S``."""
         with self._lock:
             self._lock.wait(ALERT_S)
 
@@ -127,7 +130,7 @@ class Monitor:
         return [{**message, TO: receiver.name} for receiver in receivers]
 
     def _queue_incidents(self, incidents: Sequence[Incident], relayed: Sequence[Message] = ()) -> None:
-        """Store the desk's record together with the incidents' new messages, and with the ``relayed`` messages.
+        """Queue the incidents' new notifications and the ``relayed`` ones, and save the incident records with them.
 
         An incident's highest severity so far selects the receivers, so each receiver also hears of its end.
         """
@@ -138,7 +141,11 @@ class Monitor:
         self.outbox.record(replace(self.outbox.memory, desk=self.desk.make_record()), messages)
 
     def _list_relayed(self, news: Mapping[str, News]) -> Iterator[Message]:
-        """Yield each incident's last message to queue here: a peer failed to deliver it, or an older one waits."""
+        """Yield the incident notifications that this node has to queue besides its own, each with its receiver.
+
+        That is an incident's latest message if a peer's status (``news``) says that its delivery has failed, or if an
+        older message waits here. Each failure is remembered, and so relayed only once.
+        """
         peer_news = (node_news for node, node_news in news.items() if node != self.settings.node)
         failed = {(receiver, message_id) for peer in peer_news for receiver, message_id in peer.undelivered}
         messages = [incident.message for incident in self.desk.incidents.values()]
@@ -153,7 +160,10 @@ class Monitor:
         }
 
     def note_view(self, view: View, now: float) -> None:
-        """Publish an observation's metrics, and queue the alarms' incidents unless the cluster is being created."""
+        """Publish the metrics of a cluster observation at the monotonic time ``now``, and queue alarm notifications.
+
+        No notification is queued while the cluster is still being created.
+        """
         self._metrics, self._looked_at = format_metrics(with_alarms(view.metrics), self.settings.node), now
         with self._lock:
             situation = self.desk.situation

@@ -49,6 +49,7 @@ class Outbox:
     """Shared by the monitor's threads. If the disk is full, messages are still sent from memory."""
 
     def __init__(self, path: str, receivers: Collection[str] = ("",)) -> None:
+        """Load the monitor's state and these receivers' unsent messages from ``path``, or else start empty."""
         self.arrivals = {name: threading.Event() for name in receivers}
         self.memory = Memory()
         self.messages: list[Message] = []
@@ -63,7 +64,7 @@ class Outbox:
             LOG.warning("%s can't be read, so earlier messages are lost: %r", path, error)
 
     def record(self, memory: Memory, messages: Sequence[Message] = ()) -> None:
-        """Store the memory and queue messages in one write, so that a power cut keeps both or neither.
+        """Save the monitor's persistent state and queue messages in one write, so a power cut keeps both or neither.
 
         The message of an incident replaces the earlier message that is still waiting, and so does a heartbeat.
         """
@@ -95,7 +96,10 @@ class Outbox:
         return [(message[TO], message["id"]) for message in incidents if self._failures[_name_subject(message)]]
 
     def deliver_next(self, send: Callable[[Message], str], receiver: str = "") -> str:
-        """Send one waiting message; return the failure that ``send`` returns, which is empty after a success."""
+        """Send a receiver's next waiting message; return the error text from ``send``, which is empty on success.
+
+        A failed message stays queued, unless it is a heartbeat. After each ``TURN`` failures it lets others go first.
+        """
         message = min(self.list_waiting(receiver), key=lambda waiting: self._failures[_name_subject(waiting)] // TURN)
         failure = send({name: value for name, value in message.items() if name != TO})
         if failure and message["event"] != "heartbeat":  # a late heartbeat would vouch for what may be over

@@ -55,7 +55,7 @@ SILENT = {
 
 def rules() -> dict[str, Any]:
     """Return the alerting rules for Prometheus, which are YAML, and so also JSON."""
-    found = [
+    alerts = [
         {
             "alert": alarm.name,
             "expr": f'tuchanka_alarm{{alarm="{alarm.name}"}} == 1',
@@ -68,4 +68,4 @@ def rules() -> dict[str, Any]:
         }
         for alarm in ALARMS
     ]
-    return {"groups": [{"name": "tuchanka", "rules": [SILENT, *found]}]}
+    return {"groups": [{"name": "tuchanka", "rules": [SILENT, *alerts]}]}

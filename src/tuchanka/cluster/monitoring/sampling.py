@@ -26,7 +26,11 @@ SAMPLE = """select extract(epoch from pg_postmaster_start_time()),
 
 
 def take_sample(session: Session, instance: Instance) -> tuple[Sample | None, CopyNews]:
-    """Return the state of the local server if it answers, and what the other nodes are told."""
+    """Query the local server; return its sample (``None`` without an answer), and its status for the other nodes.
+
+    A silent server's role is ``unknown`` if it may still serve as a primary, and otherwise ``down``, as when it is
+    sealed: frozen, so that it admits no client.
+    """
     if not (row := session.ask(SAMPLE, prepare=True, seconds=ANSWER_S)):
         may_serve = not Path(SEALED + instance.name).exists() and _may_be_primary(instance.paths.data)
         return None, CopyNews("unknown" if may_serve else "down")
@@ -48,6 +52,7 @@ def take_sample(session: Session, instance: Instance) -> tuple[Sample | None, Co
 
 
 def _may_be_primary(data: str) -> bool:
+    """Say whether the data directory shows a running server that is no standby; also true if it can't be read."""
     try:
         head = read_data_file(f"{data}/{PID_FILE}", 4096)
         is_open = b"\nready" in head and is_working_in(parse_postmaster_pid(head), data)

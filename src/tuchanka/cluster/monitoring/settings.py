@@ -57,12 +57,12 @@ def make_settings(topology: Topology, node: str) -> MonitorSettings:
 
 
 def write_settings(settings: MonitorSettings) -> str:
-    """Return the text of the file: the fields as plain JSON, with addresses as strings."""
+    """Return a monitor's settings as JSON text, with addresses as strings; no file is written."""
     return json.dumps(asdict(settings), default=str, indent=1) + "\n"
 
 
 def read_settings(text: str) -> MonitorSettings:
-    """Read what ``write_settings`` wrote."""
+    """Parse a monitor's settings from the JSON text of ``write_settings``."""
     settings = json.loads(text, object_hook=_freeze_lists)
     settings |= {
         "cluster": _build_cluster(**settings["cluster"]),
@@ -73,7 +73,7 @@ def read_settings(text: str) -> MonitorSettings:
 
 
 def _build_cluster(nodes: Any, instances: Any, replicas: Any, fencing: Any, patroni: Any, **plain: Any) -> Cluster:
-    """Return a cluster, given the members of its JSON object; those that are tables are named."""
+    """Return a cluster from the keys of its JSON object; the named arguments are nested, and need conversion."""
     devices = tuple(FencingDevice(**device) for device in fencing["devices"])
     return Cluster(
         nodes=tuple(Node(**_parse_addresses(node)) for node in nodes),
@@ -86,7 +86,7 @@ def _build_cluster(nodes: Any, instances: Any, replicas: Any, fencing: Any, patr
 
 
 def _build_instance(primary_vip: Any, standby_vips: Any, synchronous: Any, proxy: Any, **plain: Any) -> Instance:
-    """Return an instance, given the members of its JSON object; those that are tables are named."""
+    """Return an instance from the keys of its JSON object; the named arguments are nested, and need conversion."""
     return Instance(
         primary_vip=Vip(**_parse_addresses(primary_vip)),
         standby_vips=tuple(Vip(**_parse_addresses(vip)) for vip in standby_vips),

@@ -54,6 +54,10 @@ def _make_context(*, is_server: bool, for_news: bool = False) -> ssl.SSLContext:
 
 @lru_cache(maxsize=3)
 def _load_context(_: tuple[int, ...], *, is_server: bool, for_news: bool) -> ssl.SSLContext:
+    """Return a cached mutual TLS context; the first argument, the certificates' change times, only keys the cache.
+
+    ``for_news`` offers the ALPN protocol by which a client asks for the monitor's status instead of its report.
+    """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
     context.verify_mode = ssl.CERT_REQUIRED
     context.load_verify_locations(LAB_CA)
@@ -124,7 +128,10 @@ class PeerServer(MonitorServer):
         super().__init__((address, PEER_PORT), peers, REPORT_S + 2 * CONNECT_S)
 
     def finish_request(self, request: Any, client_address: Any) -> None:
-        """Send the report or the news to a client that has a certificate of the deployment. No request is read."""
+        """Send a client with a certificate of the deployment this node's full report, or the monitor's status.
+
+        The client asks for the status by ALPN; no request is read.
+        """
         request.settimeout(CONNECT_S)
         with _make_context(is_server=True, for_news=True).wrap_socket(request, server_side=True) as connection:
             read_answer = self._read_news if connection.selected_alpn_protocol() else self._read_report

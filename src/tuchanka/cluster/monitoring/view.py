@@ -35,7 +35,10 @@ def list_service_problems(machine: str, report: str) -> tuple[str, ...]:
 
 
 def make_view(settings: MonitorSettings, join: Join, reports: Mapping[str, str], silent: Mapping[str, str]) -> View:
-    """Return the view, given each machine's report, and why the ``silent`` machines have none."""
+    """Return the cluster's metrics and problems from ``reports`` (machine → text) and ``silent`` (machine → error).
+
+    ``join`` is the stack's function that turns the nodes' reports into the cluster's state.
+    """
     node_reports = {name: text for name, text in reports.items() if name not in settings.observers}
     silent_nodes = {name: why for name, why in silent.items() if name not in settings.observers}
     cluster, state = settings.cluster, join(settings, node_reports, silent_nodes)
