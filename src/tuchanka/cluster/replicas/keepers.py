@@ -52,7 +52,7 @@ async def find_silence(machine: Node) -> str:
 
 
 async def read_mark(machine: Node, path: str, user: str | None = None) -> str:
-    """Return the text of a file without secrets; a missing file is empty."""
+    """Return the stripped text of a file on the machine, or "" if it is missing. It is logged, so has no secrets."""
     return (await machine.run(["sh", "-c", '[ ! -e "$0" ] || cat "$0"', path], user=user)).stdout.strip()
 
 
@@ -62,18 +62,22 @@ async def has_data_file(machine: Node, paths: InstancePaths, name: str) -> bool:
 
 
 async def write_mark(machine: Node, path: str, text: str, user: str | None = None) -> None:
-    """Write such a file atomically and durably."""
+    """Write a small, world-readable file on the machine atomically and durably, as ``user`` if given."""
     await machine.run(["sh", "-ec", WRITE, path, text], user=user)
 
 
 async def restart_keeper(machine: Node, instance: Instance) -> None:
-    """Restart a keeper, so that its next report is about the present files; its server keeps running."""
+    """Restart the daemon that manages an instance on a replica, and delete its old report; PostgreSQL runs on."""
     script = 'systemctl stop "$0"; rm -f "$1"; systemctl start "$0"'
     await machine.run(["sh", "-ec", script, files.KEEPER.format(instance.name), files.REPORT.format(instance.name)])
 
 
 async def wait_for_keeper(machine: Node, instance: Instance, note: Note) -> None:
-    """Wait until the copy follows or is rescued, for as long as a copy or a recovery makes progress."""
+    """Wait until a replica's daemon (keeper) reports that its copy follows the primary or has ended its recovery.
+
+    The wait lasts as long as the work makes progress. Raise ``DeploymentError`` if the daemon waits for an
+    administrator.
+    """
     state, reason, meter = "", "", Meter(machine, servers=[instance.paths.data])
 
     async def has_news() -> bool:
@@ -99,7 +103,10 @@ async def wait_for_keeper(machine: Node, instance: Instance, note: Note) -> None
 
 
 async def request_restore(deployment: Deployment, name: str, instance: Instance, request: str, note: Note) -> None:
-    """Have the keeper restore its copy, and wait for the result."""
+    """Have the daemon (keeper) on the replica ``name`` restore its copy of the instance, and wait for the result.
+
+    ``request`` is ``restore``, or ``force`` to discard data that only the replica has.
+    """
     topology, machine = deployment.topology, deployment.machine(name)
     primary = await find_primary_node(deployment, topology.find_replica(name)[0], instance)
     await prepare_primary(deployment.machine(primary), describe_copy(topology, instance, primary))
@@ -109,7 +116,10 @@ async def request_restore(deployment: Deployment, name: str, instance: Instance,
 
 
 async def plan_restore(deployment: Deployment, name: str, instance: Instance, request: str) -> list[PlannedStep]:
-    """Return the steps that the keeper would take, or raise its refusal."""
+    """Return the steps by which the replica ``name`` would restore its copy of the instance, or raise its refusal.
+
+    ``request`` is ``restore``, or ``force`` to discard data that only the replica has.
+    """
     if deployment.topology.find_replica(name)[1].delay_s:
         text = f"{instance.name}: replace the data with a backup that is older than the delay"
         return [PlannedStep("delta", instance.name, text)] if request == "force" else []
@@ -150,7 +160,7 @@ async def restore_replica(
 
 
 async def read_reports(deployment: Deployment, name: str) -> list[CopyReport]:
-    """Return the state of each copy on a replica."""
+    """Return each instance's state and replay position on the replica ``name``, as its daemon (keeper) reports."""
     topology, machine, reports = deployment.topology, deployment.machine(name), []
     instances = topology.find_replica(name)[0].instances
     if silence := await find_silence(machine):
@@ -162,6 +172,6 @@ async def read_reports(deployment: Deployment, name: str) -> list[CopyReport]:
             continue
         report = await read_mark(machine, files.REPORT.format(instance.name)) or "working its keeper starts"
         state, _, reason = report.partition(" ")
-        seen = await observe_server(machine, describe_copy(topology, instance, name))
-        reports.append(CopyReport(name, instance.name, state, reason, seen.replayed, seen.committed_at))
+        server = await observe_server(machine, describe_copy(topology, instance, name))
+        reports.append(CopyReport(name, instance.name, state, reason, server.replayed, server.committed_at))
     return reports
