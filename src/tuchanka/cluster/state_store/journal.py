@@ -77,7 +77,10 @@ class ApplyEntry(Entry):
     SUBJECT = "change of the topology"
 
     def end(self) -> Self:
-        """Return the entry without its report; rotations, hand-backs and watchdog measurements use the rest."""
+        """Return what the journal keeps after this ``apply`` has ended: all but its ``report`` for ``status``.
+
+        Key rotations, ``hand-back`` and watchdog measurements still read the rest.
+        """
         return replace(self, report=None)
 
 
@@ -175,7 +178,10 @@ class LeaveEntry(Entry):
     SUBJECT, ENDS_WITH_START = "removal of tuchanka", True
 
     def end(self) -> Self:
-        """Return the entry without its report; ``leaving`` stays until the state folder is deleted."""
+        """Return what the journal keeps after ``leave`` has ended: all but its ``report`` for ``status``.
+
+        ``leaving`` stays until the state folder is deleted.
+        """
         return replace(self, report=None)
 
 
@@ -226,7 +232,7 @@ class Journal:
         return [entry.report for entry in self.entries if entry.report]
 
     def with_entries(self, entries: Iterable[AnyEntry]) -> "Journal":
-        """Return the journal with only these entries, and with a higher serial if the reports differ."""
+        """Return the journal with only these entries, less empty ones; its serial rises if ``reports`` changes."""
         journal = Journal(self.serial, tuple(entry for entry in entries if entry != type(entry)(entry.name)))
         if journal.reports == self.reports:
             return journal
@@ -304,7 +310,7 @@ def edit_entries(folder: Path, edit: Callable[[AnyEntry], AnyEntry]) -> None:
 
 
 def read_entry(folder: Path, blank: E) -> E:
-    """Return the journal's entry with the kind and name of ``blank``, or else ``blank``."""
+    """Return the journal's unfinished change with the type and name of ``blank``, an empty entry; else ``blank``."""
     entries = (entry for entry in read_journal(folder).entries if isinstance(entry, type(blank)))
     return next((entry for entry in entries if entry.name == blank.name), blank)
 
@@ -320,5 +326,5 @@ def write_entry(folder: Path, entry: AnyEntry) -> None:
 
 
 def end_entry(folder: Path, blank: AnyEntry) -> None:
-    """Record the end of the change with the kind and name of ``blank``."""
+    """Record in the journal that a change has ended; ``blank`` is an empty entry with its type and name."""
     write_entry(folder, read_entry(folder, blank).end())

@@ -31,7 +31,7 @@ class Migrator(Protocol):
         """Return name → new text of each record that the migration changes; ``None`` for a deleted record."""
 
     def store_migration(self, folder: Path) -> None:
-        """Write those changes."""
+        """Convert the files of a state folder from an earlier format to the current one, on disk."""
 
 
 def _load_migrator() -> Migrator:
@@ -40,7 +40,10 @@ def _load_migrator() -> Migrator:
 
 
 def preview_migration(folder: Path) -> Mapping[str, str | None]:
-    """Return name → text of each record that reads differently from its file; ``None`` if it reads as absent."""
+    """Return name → new text of each file that converting the state folder to the current format would change.
+
+    The text is ``None`` for a file that would be deleted. Nothing is written.
+    """
     marker = RAW_MARKER.read(folder)
     if marker is None or marker.get("format") == FORMAT:
         return {}
@@ -96,9 +99,11 @@ class TextRecord:
             file.unlink(missing_ok=True)
 
     def _preview_migration(self, folder: Path) -> Mapping[str, str | None]:
+        """Return name → text of the files that differ in the current format (``None``: deleted); none if exempt."""
         return {} if self.is_raw else preview_migration(folder)
 
     def _store_migration(self, folder: Path) -> None:
+        """Before a write, convert the state folder's files to the current format, unless this record is exempt."""
         if not self.is_raw:
             _load_migrator().store_migration(folder)
 
@@ -115,10 +120,12 @@ class Record(Generic[T]):
 
     @property
     def _file(self) -> TextRecord:
+        """This JSON record's file, as plain text."""
         return TextRecord(self.name, self.mode, is_raw=self.is_raw)
 
     @property
     def _adapter(self) -> TypeAdapter[T]:
+        """The cached pydantic validator for this record's type."""
         return _build_adapter(cast("Hashable", self.shape))
 
     def read(self, folder: Path) -> T | None:
@@ -134,7 +141,7 @@ class Record(Generic[T]):
             raise make_damage_error(folder, self.name) from None  # the cause's text may quote a secret
 
     def format(self, value: T) -> str:
-        """Return the text of a value."""
+        """Return a value as the JSON text of this record's file."""
         return self._adapter.dump_json(value).decode()
 
     def write(self, folder: Path, value: T) -> None:
@@ -175,15 +182,15 @@ class Marks:
         return (folder / self.directory).exists()
 
     def read(self, folder: Path) -> set[str]:
-        """Return the names."""
+        """Return the names in this set, which the state folder stores as empty files in one directory."""
         return {PurePosixPath(name).name for name in list_records(folder, f"{self.directory}/*")}
 
     def add(self, folder: Path, name: str) -> None:
-        """Add a name durably."""
+        """Add a name to this set durably, as an empty file in the state folder."""
         TextRecord(f"{self.directory}/{name}").write(folder, "")
 
     def discard(self, folder: Path, name: str) -> None:
-        """Remove a name, if the set has it."""
+        """Remove a name from this set by deleting its file in the state folder, if it exists."""
         TextRecord(f"{self.directory}/{name}").delete(folder)
 
     def clear(self, folder: Path) -> None:
