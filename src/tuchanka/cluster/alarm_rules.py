@@ -37,7 +37,7 @@ class Alarm:
 
     @property
     def hint(self) -> str:
-        """The general advice."""
+        """The sentence that says what to do about this alarm, whatever its cause."""
         return self.advice.hint
 
     def fill_names(self, cluster: str, about: str) -> "Alarm":

@@ -102,7 +102,10 @@ def _is_unseen(state: ClusterState) -> bool:
 
 
 def _select_proven(state: ClusterState, metrics: Sequence[Metric]) -> Iterator[Metric]:
-    """Yield the metrics that hold in an unknown cluster state: answering nodes' faults, and several primaries."""
+    """Yield the metrics that stay valid while the cluster's state is unknown.
+
+    Those are the faults that an answering node proves by itself, and a count of more than one primary.
+    """
     silent = {node.name for node in state.nodes if node.silent}
     for metric in metrics:
         if metric.value and ALARM_OF.get(metric.name) in LOCAL_ALARMS and metric.about not in silent:
@@ -136,7 +139,10 @@ def measure_cluster(
 
 
 def measure_outlooks(cluster: Cluster, outlooks: Mapping[str, str]) -> Iterator[Metric]:
-    """Yield each machine's metrics of filling disks and pending updates; ``outlooks`` has their records."""
+    """Yield each machine's metrics of filling disks and pending security updates.
+
+    ``outlooks`` maps a machine to its recorded text of free-space samples and pending packages.
+    """
     for machine, outlook in outlooks.items():
         warnings = [*judge_outlook(cluster, machine, outlook)]
         for metric in _make_counters(OUTLOOK_ALARMS, {"cluster": cluster.name, "machine": machine}):
@@ -144,7 +150,7 @@ def measure_outlooks(cluster: Cluster, outlooks: Mapping[str, str]) -> Iterator[
 
 
 def _make_counters(alarms: Sequence[str], labels: dict[str, str]) -> list[Metric]:
-    """Return the metrics of some ``LOCAL_ALARMS`` with the value 0, which ``_attach_findings`` then sets."""
+    """Return a metric of value 0 for each named alarm; ``_attach_findings`` later sets it to a count of findings."""
     return [Metric(alarm.metric, labels, 0) for alarm in ALARMS if alarm.name in alarms]
 
 
@@ -236,7 +242,10 @@ def _measure_replication(instance: InstanceState) -> Iterator[tuple[str, float]]
 
 
 def _measure_pair(cluster: str, instance: InstanceState, pair: PairState) -> Iterator[Metric]:
-    """Yield the metrics of a synchronous pair's mode, and for each copy whether it is awaited and its time alone."""
+    """Yield the metrics of a two-node synchronous instance: its mode, and two figures for each copy.
+
+    These say whether commits wait for that copy's return, and how long it has run alone, as the only complete copy.
+    """
     labels, is_alone = {"cluster": cluster, "instance": instance.name}, pair.mode == "alone"
     yield Metric("tuchanka_pair_synchronous", labels, float(pair.mode == "synchronous" and not pair.is_unhealthy))
     yield Metric("tuchanka_pair_alone", labels, float(is_alone))
@@ -279,7 +288,7 @@ class Judged:
 
     @property
     def command(self) -> Words:
-        """The first command that the text of a finding advises."""
+        """The arguments of the first command that one of the alarm's findings advises; empty if none does."""
         return next((finding.remedy for finding in self.findings if finding.hint and finding.remedy), ())
 
     @property
@@ -294,7 +303,7 @@ class Judged:
 
     @property
     def remedy(self) -> str:
-        """The alarm's general advice, unless a cause has its own command."""
+        """The alarm's general advice; empty if one of its findings advises a command of its own."""
         return "" if self.command else self.alarm.hint
 
 

@@ -32,9 +32,9 @@ def list_machines(topology: Topology, cluster: Cluster) -> list[str]:
 
 
 def list_suspects(topology: Topology, cluster: Cluster, state: ClusterState) -> list[str]:
-    """Return the machines that may lack tuchanka's files: all but running and unreachable nodes. Pure."""
-    settled = {node.name for node in state.nodes if node.stack_running or node.silent}
-    return [name for name in list_machines(topology, cluster) if name not in settled]
+    """Return the machines that may have been reinstalled: all but nodes that run the stack or are silent. Pure."""
+    excluded = {node.name for node in state.nodes if node.stack_running or node.silent}
+    return [name for name in list_machines(topology, cluster) if name not in excluded]
 
 
 async def find_blank(deployment: Deployment, names: Collection[str]) -> set[str]:
@@ -73,7 +73,10 @@ def replace_service_problems(
 
 
 def correct_state(state: ClusterState, blank: Collection[str]) -> ClusterState:
-    """Return the state without synchronous pairs if all nodes are ``blank`` (reinstalled): none waits. Pure."""
+    """Return the state, without its synchronous-pair details if all nodes are ``blank`` (reinstalled). Pure.
+
+    No primary then waits for the other node of its pair.
+    """
     if not all(node.name in blank for node in state.nodes):
         return state
     return replace(state, instances=tuple(replace(instance, pair=None) for instance in state.instances))

@@ -28,7 +28,7 @@ class Change:
 
 
 def choose_tone(event: NodeEvent) -> Tone:
-    """Return whether an event is good or bad news."""
+    """Return ``bad`` for a fault, ``good`` for an event of recovery, and otherwise ``plain``."""
     if event.role == "fault":
         return "bad"
     return "good" if event.kind in GOOD_KINDS else "plain"
@@ -40,7 +40,11 @@ def describe_event(cluster: str, event: NodeEvent) -> Change:
 
 
 def compare_findings(cluster: str, before: Sequence[Finding], after: Sequence[Finding]) -> list[Change]:
-    """Return a line for each new finding, and for those ``OF_MACHINES`` that have gone. Numbers may change."""
+    """Return the live view's lines for what has changed between two lists of a cluster's findings.
+
+    A line reports each new finding, each ended one with a code in ``OF_MACHINES``, and the return to health. A
+    finding in which only numbers have changed is not new.
+    """
     remaining = {(finding.code, finding.subject) for finding in after}
     gone = [finding for finding in before if (finding.code, finding.subject) not in remaining]
     known = {*map(_identify_finding, before)}

@@ -50,7 +50,10 @@ class LossNotConfirmed(NotConfirmed):
 
 
 def require_consent(losses: Iterable[Loss]) -> None:
-    """Raise ``LossNotConfirmed`` unless the user has accepted all these losses."""
+    """Raise ``LossNotConfirmed`` unless the user has accepted all these losses of commits or logical slots.
+
+    ``ACCEPTED`` has the accepted losses; ``None``, as in fault tests, accepts all.
+    """
     accepted = ACCEPTED.get()
     if accepted is not None and (unaccepted := [loss for loss in losses if loss not in accepted]):
         raise LossNotConfirmed(unaccepted)

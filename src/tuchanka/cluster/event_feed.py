@@ -46,7 +46,10 @@ class EventSource:
         return f"! systemctl is-active --quiet {RECORDER_UNIT} || exec {tail}; id -u postgres; exec {journal}"
 
     def parse_line(self, line: str) -> list[NodeEvent]:
-        """Return the events in the next line that a script has printed, including the steps of a failover."""
+        """Return the events in the next line of a node's event log or JSON journal, including a failover's steps.
+
+        A line with only a number is the user ID of postgres, which precedes the journal and restarts its parser.
+        """
         if line.isdecimal():
             self._finder = EventFinder(self._rules, self._node, line)
         elif '"__REALTIME_TIMESTAMP"' in line and line.endswith("}"):

@@ -40,16 +40,20 @@ class Timeline:
     changes: Sequence[OpenChange] = ()
 
     def describe_outage(self, event: NodeEvent) -> str:
-        """Describe the outages that an event has ended, or has begun without an end; empty if there are none."""
+        """Return a text on the outages that end at this event, or begin there and last; empty if there are none."""
         return "; ".join(outage.describe() for outage in self.outages if self._find_event(outage) is event)
 
     def _find_event(self, outage: Outage) -> NodeEvent:
+        """Return the last event up to the outage's end, or its start if it has not ended; else the first event."""
         index = bisect_right(self.events, (outage.end or outage.start).latest, key=lambda event: event.time)
         return self.events[max(index - 1, 0)]
 
 
 async def read_timeline(deployment: Deployment, cluster: Cluster, since: float) -> Timeline:
-    """Merge the nodes' logs. The journal stands in for a stopped recorder, and for the time before the log began."""
+    """Return the cluster's events and outages from the Unix time ``since`` on, merged from its machines' logs.
+
+    A node's systemd journal stands in while its event recorder is stopped, and for the time before its log began.
+    """
     rules = name_instances(stack_of(cluster).event_rules, [instance.name for instance in cluster.instances])
     nodes = deployment.nodes(cluster)
     others = map(deployment.machine, filter(deployment.made, list_observed(deployment.topology, cluster)))
@@ -69,7 +73,7 @@ async def read_timeline(deployment: Deployment, cluster: Cluster, since: float) 
 def sync_event_cache(
     folder: StateFolder, node: str, events: Sequence[NodeEvent], *, is_complete: bool
 ) -> Sequence[NodeEvent]:
-    """Cache a node's complete events in the state folder, or complete them from that cache; return them.
+    """Return a node's events: cache them in the state folder if ``is_complete``, or else add the cached ones.
 
     Only the node that has taken over knows when an outage ended, and that node may be off at the next reading.
     """
@@ -83,9 +87,10 @@ def sync_event_cache(
 
 
 async def _read_node(node: Node, rules: Sequence[EventRule], since: float) -> tuple[list[NodeEvent], str, str]:
-    """Return the events, why some are missing, and the record of changes.
+    """Return a node's events, why some are missing (or ""), and the text of its file of unfinished changes.
 
-    Earlier events are read as well, because they say which node had the primary.
+    ``rules`` find events in the systemd journal. Events before the Unix time ``since`` are read as well, because they
+    say which node had the primary.
     """
     journal = limited(JOURNAL_S, shlex.join(make_journal_command(rules, max(since - DAY_S, 0))))
     script = f"""echo @@changes; {SHOW}
@@ -93,14 +98,14 @@ async def _read_node(node: Node, rules: Sequence[EventRule], since: float) -> tu
     until=now; ! systemctl is-active --quiet {RECORDER_UNIT} || until=@$(stat -c %W {DIRECTORY})
     {journal} --until="$until"; {MARK_TIMEOUT}"""
     try:
-        shown = read_sections((await ask(node, script, timeout=2 * JOURNAL_S)).stdout)
+        sections = read_sections((await ask(node, script, timeout=2 * JOURNAL_S)).stdout)
     except (MachineError, DeadlineExceeded) as error:
         return [], error.what, ""
-    if "journal" not in shown:
+    if "journal" not in sections:
         return [], "its answer was cut short", ""
-    lines = (line for line in shown["journal"].split("\n") if line.startswith("{") and line.endswith("}"))
-    finder = EventFinder(rules, node.name, shown["user"])
-    found = (event for line in lines for event in finder.read_line(line))
-    is_late = shown["journal"].endswith(TIMED_OUT)
+    lines = (line for line in sections["journal"].split("\n") if line.startswith("{") and line.endswith("}"))
+    finder = EventFinder(rules, node.name, sections["user"])
+    journal_events = (event for line in lines for event in finder.read_line(line))
+    is_late = sections["journal"].endswith(TIMED_OUT)
     why = "its journal is too long; use a later --since" * is_late
-    return [*parse_events(shown["log"]), *found], why, shown.get("changes", "")
+    return [*parse_events(sections["log"]), *journal_events], why, sections.get("changes", "")

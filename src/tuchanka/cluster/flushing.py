@@ -33,7 +33,10 @@ DEPTHS = {
 
 
 def list_directories(topology: Topology, machine: str) -> dict[str, int]:
-    """Return ``DEPTHS`` with the directories of the machine's instances. Tables and WAL lie deeper. Pure."""
+    """Return directory → how many levels to flush to disk, for all places where tuchanka writes on a machine.
+
+    Tables and WAL lie deeper, and are not flushed. Pure.
+    """
     instances = [instance for cluster in topology.clusters for instance in cluster.instances]
     depths: dict[str, int] = {}
     for paths in (instance.paths for instance in instances if machine in instance.nodes):
@@ -42,7 +45,7 @@ def list_directories(topology: Topology, machine: str) -> dict[str, int]:
 
 
 async def flush_changes(deployment: Deployment, machines: Iterable[Runner]) -> list[TuchankaError]:
-    """Flush the recent changes on the machines, and return the failures. A machine that has gone is no failure."""
+    """Sync the recently changed files on the machines to disk; return the failures, but not of unreachable ones."""
     topology = deployment.topology
 
     async def flush(machine: Runner) -> None:

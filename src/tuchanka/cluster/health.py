@@ -73,7 +73,10 @@ def _fill_cluster_name(finding: Finding, cluster: str) -> Finding:
 
 
 def _report_changes(state: ClusterState, *, has_problems: bool) -> Iterator[Finding]:
-    """Yield the open changes that have lost their command, or that control the servers of an unhealthy cluster."""
+    """Yield a finding for each operation, such as an upgrade, that was interrupted, or may cause the problems.
+
+    It may cause them if the cluster ``has_problems`` while the operation controls the servers instead of the stack.
+    """
     for change in state.changes:
         alarms = ["ChangeUnfinished"] if change.state == "unfinished" else []
         if change.has_control and has_problems:
@@ -92,7 +95,9 @@ def _report_changes(state: ClusterState, *, has_problems: bool) -> Iterator[Find
 
 
 def _restrict_to_facts(state: ClusterState, problems: Iterable[Finding]) -> Iterator[Finding]:
-    """Yield the findings to report while a change overrides the cluster: lost nodes, and those without an alarm.
+    """Yield the findings to report while an operation such as an upgrade controls the servers instead of the stack.
+
+    Those are the nodes that are off or silent, without a remedy, and the ``problems`` that raise no alarm.
 
     The remedies of the other problems could stop the server that the change has put in place.
     """
@@ -369,7 +374,7 @@ def _has_free_standby(state: ClusterState, cluster: Cluster, instance: str) -> b
 
 
 def describe_changes(state: ClusterState, findings: Collection[Finding]) -> Iterator[str]:
-    """Yield a line for each open change that none of the findings reports."""
+    """Yield a status line for each begun operation, such as an upgrade, that none of the findings reports."""
     codes = {finding.code for finding in findings}
     for change in state.changes:
         is_reported = change.state == "unfinished" or (change.has_control and CHANGE_CODES[change.state] in codes)
@@ -387,7 +392,10 @@ def describe_pending_restarts(state: ClusterState) -> Iterator[str]:
 
 
 def describe_pairs(state: ClusterState) -> Iterator[str]:
-    """Yield the state of each synchronous pair that no finding describes, and for how long each pair ran alone."""
+    """Yield status lines for two-node synchronous instances: their mode, and how long they ran without a standby.
+
+    The mode is left out if a finding reports it.
+    """
     for instance in state.instances:
         if instance.pair is None:
             continue
@@ -406,12 +414,17 @@ def describe_pairs(state: ClusterState) -> Iterator[str]:
 
 def carry_over_checks(thorough: ClusterState, quick: ClusterState) -> ClusterState:
     """Return a quickly observed state, completed with those results of the last thorough one that still hold."""
-    instances = tuple(_carry_over_instance(thorough.instance(seen.name), seen) for seen in quick.instances)
+    instances = tuple(
+        _carry_over_instance(thorough.instance(instance.name), instance) for instance in quick.instances
+    )
     return replace(quick, instances=instances, **{name: getattr(thorough, name) for name in quick.FOUND})
 
 
 def _carry_over_instance(thorough: InstanceState, quick: InstanceState) -> InstanceState:
-    """Return ``quick`` with the checks of ``thorough``, or as ``UNCHECKED`` if a server has changed its state."""
+    """Return a ``quick`` observation of an instance with the readiness checks of the last ``thorough`` one.
+
+    If a server's role or replication state has changed since, the instance is marked as unchecked instead.
+    """
     describe_server = attrgetter("role", "in_recovery", "state")
     if [*map(describe_server, thorough.copies)] != [*map(describe_server, quick.copies)]:
         return replace(quick, doubts=(*quick.doubts, UNCHECKED))

@@ -38,7 +38,10 @@ def describe_loss(instance: Instance, slot: SlotState) -> Loss:
 async def find_endangered_slots(
     deployment: Deployment, instance: Instance, primary: str, targets: Sequence[str]
 ) -> list[SlotState]:
-    """Return the slots that a target lacks; none if ``primary`` is a standby. A silent server is left out."""
+    """Return the logical slots on the node ``primary`` that a switchover to one of the ``targets`` would lose.
+
+    There are none if that node has a standby. A server that doesn't answer is left out.
+    """
     paths = instance.paths
     client = f"{as_owner(paths)} {shlex.join(command(instance.port, programs=paths.programs, sockets=paths.sockets))}"
 
@@ -55,7 +58,9 @@ async def find_endangered_slots(
 async def wait_for_slots(
     deployment: Deployment, instance: Instance, primary: str, targets: Sequence[str], note: Note
 ) -> list[SlotState]:
-    """Wait up to ``SYNC_S`` for the slots that are being synchronized; note and return those that would be lost.
+    """Wait up to ``SYNC_S`` for the primary's logical slots to reach the standbys ``targets``.
+
+    Return the slots that a switchover would still lose; ``note`` shows them meanwhile.
 
     Raises:
         LossNotConfirmed: the user has not accepted the loss of each of them.
@@ -106,7 +111,7 @@ async def find_slot_losses(
 
 
 def _list_departures(instances: Iterable[Instance], nodes: Collection[str]) -> list[tuple[Instance, str, list[str]]]:
-    """Return each copy on these nodes, with the instance's other nodes."""
+    """Return (instance, node, the instance's other nodes) for each instance on each of these nodes."""
     return [
         (instance, node, [name for name in instance.nodes if name != node])
         for instance in instances

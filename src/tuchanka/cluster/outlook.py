@@ -40,7 +40,10 @@ def predict_full(samples: Sequence[tuple[int, int]], now: int) -> float | None:
 
 
 def list_warnings(state: ClusterState, cluster: Cluster, outlooks: Mapping[str, str]) -> tuple[Finding, ...]:
-    """Return the warnings of full disks, updates and late checks; ``outlooks`` has each machine's records."""
+    """Return the cluster's warnings of filling disks, pending security updates, and failed checks.
+
+    ``outlooks`` maps a machine to its recorded text of free-space samples and pending packages.
+    """
     warnings = [warning for machine, text in outlooks.items() for warning in judge_outlook(cluster, machine, text)]
     for instance in state.instances:
         for node in (copy.node for copy in instance.copies if copy.gauges.get("instance_checks_late")):
@@ -81,6 +84,7 @@ def judge_outlook(cluster: Cluster, machine: str, text: str) -> Iterator[Finding
 
 
 def _advise_update(cluster: Cluster, machine: str) -> Advice:
+    """Return the advice on how to update a machine's packages: a node or replica, or else the witness."""
     if any(member.name == machine for members in (cluster.nodes, cluster.replicas) for member in members):
         return advise("run {}", "tuchanka", "update", cluster.name)
     return advise(

@@ -47,13 +47,14 @@ async def pause_clients(deployment: Deployment, instance: Instance, primary: str
 
 
 async def is_paused(deployment: Deployment, instance: Instance) -> bool:
-    """Say whether a proxy holds the instance's clients."""
+    """Say whether the instance's PgBouncer is paused on any proxy machine, so that its clients wait."""
     names = instance.proxy.machines if instance.proxy and instance.proxy.is_pooled else ()
     is_active = ("systemctl", "is-active", "--quiet", ProxyNames(instance.name).pause)
     return any(await together(*(_ask(deployment.machine(name), *is_active) for name in names)))
 
 
 async def _pause(machines: list[Node], instance: Instance, proxy: Proxy) -> None:
+    """Pause the instance's PgBouncer on all these machines, or raise ``SwitchoverRefused`` if one does not pause."""
     start, most_s = ("systemctl", "start", ProxyNames(instance.name).pause), proxy.pause_s + ANSWER_S
     began = time.monotonic()
     paused = await together(*(_ask(machine, *start, seconds=most_s) for machine in machines))
@@ -67,7 +68,7 @@ async def _pause(machines: list[Node], instance: Instance, proxy: Proxy) -> None
 
 @asynccontextmanager
 async def _renew_lease(machines: list[Node], *argv: str) -> AsyncIterator[None]:
-    """Repeat the command on each machine while the block runs."""
+    """Repeat ``argv`` on each machine during the block; it renews the lease without which PgBouncer resumes."""
 
     async def repeat(machine: Node) -> None:
         while True:
@@ -84,7 +85,10 @@ async def _renew_lease(machines: list[Node], *argv: str) -> AsyncIterator[None]:
 
 
 async def _ask(machine: Node, *argv: str, seconds: float = ANSWER_S) -> bool:
-    """Say whether a command succeeded. A proxy that can't be reached ends its own pause."""
+    """Run a command on a proxy's machine, and say whether it succeeded; false if it is unreachable or too slow.
+
+    Nothing is raised, because a paused PgBouncer that can't be reached resumes by itself.
+    """
     with suppress(MachineError, DeadlineExceeded):
         return not (await machine.run(argv, timeout=seconds, check=False)).status
     return False

@@ -15,6 +15,7 @@ from tuchanka.topology.types import Cluster
 
 
 def _locate_record(cluster: str) -> Record[dict[str, str]]:
+    """Return the state folder's file for the CIB or DCS configuration that tuchanka last wrote for the cluster."""
     return Record(f"shared-{cluster}.json", dict[str, str])
 
 

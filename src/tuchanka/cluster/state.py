@@ -66,7 +66,7 @@ class NodeState:
 
     @property
     def lasting(self) -> Mapping[str, str]:
-        """The ``failures`` that are unrecovered, or would move the resource next time; by default all of them."""
+        """Resource → fail count, of the failures that persist or would move it next time; by default all failures."""
         return self.failures
 
 
@@ -184,7 +184,7 @@ class PairState:
 
     @property
     def is_unhealthy(self) -> bool:
-        """Whether the pair needs attention."""
+        """Whether the two-node synchronous instance has blocked commits, or another problem that has a ``hint``."""
         return self.blocked or bool(self.hint)
 
 
@@ -203,7 +203,7 @@ class InstanceState:
 
     @property
     def awaits_node(self) -> bool:
-        """Whether the instance is a synchronous pair without a primary until a node returns or is given up."""
+        """Whether a two-node synchronous instance has no primary, and waits for a node to return or be given up."""
         return self.primary is None and self.pair is not None and bool(self.pair.held_back)
 
     @property
@@ -358,7 +358,7 @@ class ClusterState:
 
     @property
     def late(self) -> bool:
-        """Whether a running server or the network gave no answer in time, although the machine did, as under load."""
+        """Whether a running PostgreSQL server or a network check timed out on a node that answers, as under load."""
         silent = {node.name for node in self.nodes if node.silent or node.power == "off"}
         copies = [copy for instance in self.instances for copy in instance.copies if copy.node not in silent]
         asked = (copy for copy in copies if copy.role != "stopped" and not copy.refused)

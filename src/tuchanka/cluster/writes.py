@@ -40,7 +40,10 @@ def find_stopped_writes(state: ClusterState, cluster: Cluster, findings: Sequenc
 def _judge_instance(
     state: ClusterState, instance: InstanceState, findings: Sequence[Finding], *, has_proxy: bool
 ) -> Finding | None:
-    """Return a finding if clients cannot write to the instance, or may not; its cause is one of the ``findings``."""
+    """Return a finding if writes to the instance are or may be down; ``None`` if they work, or can't be judged.
+
+    Its cause is chosen from the cluster's other ``findings``. With ``has_proxy``, clients may bypass a faulty VIP.
+    """
     copies = instance.copies
     if any(change.has_control for change in state.changes):
         if any(copy.other_server for copy in copies):  # that may be the server of the new version
@@ -113,7 +116,10 @@ def _judge_vip(state: ClusterState, instance: str, primary: str) -> str:
 
 
 def _find_cause(findings: Sequence[Finding], codes: Sequence[str], subjects: Collection[str] = ()) -> Finding | None:
-    """Return the finding with the earliest of these codes, or else an open change; ``subjects`` limit the former."""
+    """Return the likeliest cause: the finding whose code is first in ``codes``, else an unfinished operation's.
+
+    ``subjects``, if given, limit the former. Return ``None`` if there is neither.
+    """
     relevant = [finding for finding in findings if not subjects or finding.subject in subjects]
     causes = [finding for code in codes for finding in relevant if finding.code == code]
     causes += [finding for code in CHANGE_CODES.values() for finding in findings if finding.code == code]
