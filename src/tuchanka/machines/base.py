@@ -19,7 +19,7 @@ BMC = ".bmc"
 
 
 def bmc_of(machine: str) -> str:
-    """Return what a machine's BMC is called as an end of a ``Cut``."""
+    """Return the name of a machine's BMC as the source or destination of a rule that drops traffic (``Cut``)."""
     return f"{machine}{BMC}"
 
 
@@ -43,13 +43,13 @@ class Traffic(Protocol):
     """Loses what one machine sends to another. Cuts stay until they are taken back, whatever becomes of a machine."""
 
     async def block(self, name: str, cuts: Sequence[Cut]) -> float:
-        """Put the cuts in force under a name, in place of what was there. Returns when, in monotonic seconds."""
+        """Drop the traffic that ``cuts`` describe, replacing the rules called ``name``; return the monotonic time."""
 
     async def unblock(self, name: str | None = None) -> None:
-        """Take back the cuts of a name, or all; safe to repeat."""
+        """Remove the traffic-dropping rules called ``name``, or all of them; safe to repeat."""
 
     async def blocked(self) -> tuple[str, ...]:
-        """Return the names that have cuts in force."""
+        """Return the names of the active rule sets that drop traffic, as given to ``block``."""
 
 
 @runtime_checkable
@@ -60,7 +60,7 @@ class Latency(Protocol):
         """Delay the machine's incoming packets. Returns when that began, in monotonic seconds."""
 
     async def undelay(self, machine: str) -> None:
-        """Take the delay back; safe to repeat."""
+        """Remove the injected delay of the machine's incoming packets; safe to repeat."""
 
 
 class Network(Traffic, Latency, Protocol):
@@ -128,10 +128,13 @@ class Power(Protocol):
         """
 
     async def reset(self, reason: str = "reset") -> float:
-        """Cut the power and switch it on again, without waiting for it. Returns when the power went."""
+        """Cut the power and switch it on again, without waiting for the boot; return the monotonic time of the cut.
+
+        ``reason`` is what the power log says.
+        """
 
     async def shut_down(self) -> None:
-        """Ask the system to stop, and wait until it is off."""
+        """Shut the machine's operating system down in an orderly way, and wait until the machine is off."""
 
     async def power_state(self) -> PowerState:
         """Say whether the machine is powered on."""
@@ -142,7 +145,7 @@ class Link(Protocol):
     """Takes the machine's network link down and up; a pulled cable stays pulled whatever happens to the machine."""
 
     async def link(self, *, up: bool) -> float:
-        """Set the link, also of a machine that is off. Returns when, in monotonic seconds."""
+        """Plug in (``up``) or pull the machine's network cable, even while it is off; return the monotonic time."""
 
 
 @runtime_checkable
@@ -150,7 +153,7 @@ class TwoLinks(Protocol):
     """A machine that can have a cable to each of two networks. ``Link`` pulls both, and puts both back."""
 
     async def unplug(self, network: NetworkName) -> float:
-        """Pull one cable. Returns when, in monotonic seconds."""
+        """Pull the machine's cable to this one of its two networks, and return the monotonic time."""
 
     async def rewire(self) -> None:
         """Give a running machine the second interface that the topology wants, or take that interface away."""
@@ -187,10 +190,10 @@ class Pause(Protocol):
         """
 
     async def resume(self) -> float:
-        """Let it go on; safe where it isn't paused. Returns when, in monotonic seconds."""
+        """Let a paused machine continue, and return the monotonic time; safe if it isn't paused."""
 
     async def paused(self) -> bool:
-        """Say whether it is paused, or stalled."""
+        """Say whether the machine is frozen, by ``pause`` or by ``stall``."""
 
 
 @runtime_checkable
@@ -198,14 +201,14 @@ class Stall(Protocol):
     """Stops the whole machine while its watchdog goes on counting, as hardware does, and resets it."""
 
     async def stall(self) -> float:
-        """Pause the machine. Returns when all its processes had stopped, in monotonic seconds.
+        """Freeze the machine while its watchdog keeps counting; return the monotonic time at which all had stopped.
 
         Raises:
             MachineError: the machine is off, or the host can't stall it.
         """
 
     async def end_stall(self) -> None:
-        """Let it go on, if its watchdog hasn't reset it already; safe to repeat."""
+        """Let a machine that ``stall`` has frozen continue, unless its watchdog has reset it; safe to repeat."""
 
 
 @runtime_checkable
@@ -216,14 +219,14 @@ class DiskHang(Protocol):
     """
 
     async def hang_disk(self) -> float:
-        """Let the disk hang. Returns when, in monotonic seconds.
+        """Make writes to the machine's data disk wait, without an error; return the monotonic time.
 
         Raises:
             MachineError: the machine is off.
         """
 
     async def release_disk(self) -> None:
-        """Let it go on; safe where it doesn't hang."""
+        """Let the I/O on a data disk that ``hang_disk`` has blocked continue; safe if the disk doesn't hang."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -244,7 +247,7 @@ class PowerLog(Protocol):
     """Remembers when the machine stopped."""
 
     def stops(self) -> tuple[Stop, ...]:
-        """Every stop, the oldest first."""
+        """Return when and why the machine has stopped or lost its power, oldest first."""
 
 
 @runtime_checkable
@@ -252,16 +255,16 @@ class Bmc(Protocol):
     """May have a BMC at an address of its own, with power of its own, that works or fails as it is told."""
 
     async def set_bmc(self, behaviour: BmcBehaviour, other: str = "") -> float:
-        """Let it behave so from now on, whatever becomes of the machine. Returns when, in monotonic seconds.
+        """Make the machine's simulated BMC work or fail as specified, across power cycles; return the monotonic time.
 
-        ``other`` is the machine that one of the ``wrong node`` switches.
+        With the behaviour ``wrong node``, the BMC controls the machine ``other`` instead.
 
         Raises:
             MachineError: the machine has none.
         """
 
     async def bmc(self) -> BmcBehaviour | None:
-        """Say how it behaves; ``None``: the machine has none."""
+        """Return how the machine's simulated BMC works or fails; ``None`` if the machine has no BMC."""
 
     def bmc_password(self) -> str:
         """Return the password of the user who may switch the machine, generated when it is first asked for."""
@@ -272,10 +275,10 @@ class WatchdogFailure(Protocol):
     """Lets the machine's watchdog fail, so that it takes what feeds it and never fires."""
 
     async def disable_watchdog(self) -> float:
-        """Let it fail until ``enable_watchdog``, also over resets. Returns when, in monotonic seconds."""
+        """Keep the watchdog from firing, also after resets, until ``enable_watchdog``; return the monotonic time."""
 
     async def enable_watchdog(self) -> None:
-        """Let it work again; safe to repeat."""
+        """Let the machine's watchdog fire again after ``disable_watchdog``; safe to repeat."""
 
 
 @runtime_checkable
@@ -283,7 +286,7 @@ class Panic(Protocol):
     """Has a kernel of its own, which can end in a panic. Nothing but its watchdog, or its power, boots it again."""
 
     async def panic(self) -> float:
-        """Let it. Returns when, in monotonic seconds.
+        """Crash the machine with a kernel panic, and return the monotonic time.
 
         Raises:
             MachineError: the machine is off.
@@ -298,16 +301,16 @@ class OwnClock(Protocol):
     """
 
     async def step_clock(self, seconds: float) -> float:
-        """Set it forward, or back where ``seconds`` are negative. Returns when, in monotonic seconds."""
+        """Move the machine's clock by ``seconds``, back if negative; return this host's monotonic time."""
 
     async def skew_clock(self, ppm: int) -> float:
-        """Let it run faster by so many microseconds a second, or slower; its monotonic clock does so, too.
+        """Make the machine's clocks, also the monotonic one, run faster by ``ppm``, or slower if that is negative.
 
-        Returns when that began, in monotonic seconds.
+        Return this host's monotonic time at which that began.
         """
 
     async def correct_clock(self) -> None:
-        """Let it agree with ours again, and be kept right; safe to repeat."""
+        """Set the machine's clock to this host's, and resume its time synchronization; safe to repeat."""
 
 
 @runtime_checkable
@@ -315,13 +318,13 @@ class DiskFaults(Protocol):
     """Has a data disk that can fail, or be slow, until ``heal_disk`` or until the machine boots again."""
 
     async def fail_disk(self) -> float:
-        """Let every access end with an I/O error. Returns when that began, in monotonic seconds."""
+        """Make every access to the machine's data disk fail with an I/O error; return the monotonic time."""
 
     async def slow_disk(self, milliseconds: int) -> float:
-        """Let every access take so much longer. Returns when that began, in monotonic seconds."""
+        """Delay every access to the machine's data disk by ``milliseconds``; return the monotonic time."""
 
     async def heal_disk(self) -> None:
-        """Let it work again; safe to repeat. A file system that has given up stays so until the machine boots."""
+        """End the data disk's injected errors or delay; safe to repeat. A failed file system needs a reboot."""
 
 
 @runtime_checkable
@@ -329,10 +332,10 @@ class SlowSystemDisk(Protocol):
     """Has a disk below its system that can take few writes a second, until ``free_system_disk``."""
 
     async def slow_system_disk(self, writes: int) -> float:
-        """Let it take so many writes a second. Returns when that began, in monotonic seconds."""
+        """Limit the machine's root disk to so many ``writes`` per second; return the monotonic time."""
 
     async def free_system_disk(self) -> None:
-        """Let it take what it can; safe to repeat."""
+        """Remove the write limit that ``slow_system_disk`` has put on the machine's root disk; safe to repeat."""
 
 
 Missing: TypeAlias = Mapping[type, str]
@@ -365,10 +368,10 @@ class Machine(Node, Power, Link, Console, Watchdog, Pause, Stall, DiskHang, Bmc,
         """Return the names of the snapshots, oldest first."""
 
     async def snapshot(self, name: str) -> None:
-        """Keep the disk as it is now; the machine must be off."""
+        """Take a snapshot of the machine's disk under this name; the machine must be off."""
 
     async def rollback(self, name: str | None) -> None:
-        """Go back to a snapshot (``None``: to the empty disk), forgetting the later ones; it must be off."""
+        """Return the powered-off machine's disk to a snapshot (``None``: empty), and delete the later snapshots."""
 
 
 async def make_ready(machine: Node) -> None:
@@ -383,17 +386,17 @@ class Provider(Protocol):
 
     @property
     def network(self) -> Network:
-        """What can be done to the network between the machines."""
+        """The interface that drops or delays traffic between the lab's machines."""
 
     def missing(self) -> Missing:
-        """Return the capabilities that this host can't give, and why."""
+        """Return each machine capability (a protocol class) that this host can't provide → the reason."""
 
     @property
     def recipes(self) -> tuple[Recipe, ...]:
-        """Those of the images that the lab's machines are made from."""
+        """The build recipes (Debian suite, packages, commands) of the base images for the lab's machines."""
 
     async def make_image(self, note: Callable[[str], None]) -> None:
-        """Make what machines are made from, if it isn't there; ``note`` is told what is going on."""
+        """Build the base images for the lab's machines, unless they exist; ``note`` gets progress messages."""
 
     async def prepare(self) -> None:
         """Make what all machines share (network, folders); safe to repeat."""
@@ -416,11 +419,11 @@ class LiveSnapshots(Protocol):
     """Can be on while ``Machine.snapshot`` keeps its disk, as it is after a power cut at that moment."""
 
     async def settle(self) -> None:
-        """Have everything on the disk that was written so far."""
+        """Flush the running machine's file systems, so that a snapshot of its disk has all that was written."""
 
 
 async def come_to_rest(machine: Machine) -> None:
-    """Bring the machine to where a snapshot of its disk is whole: it is shut down, unless it can stay on."""
+    """Prepare a consistent disk snapshot: flush a machine that supports live snapshots, and shut any other down."""
     if isinstance(machine, LiveSnapshots):
         await machine.settle()
     else:
@@ -435,18 +438,18 @@ class RunningSnapshots(Protocol):
     """
 
     async def save(self, name: str) -> None:
-        """Keep the machine, which is paused and stays so, as it is now.
+        """Take a snapshot of the paused machine's disk and memory under this name; the machine stays paused.
 
         Raises:
-            MachineError: it is off, or can't be kept.
+            MachineError: the machine is off, or its state could not be saved.
         """
 
     def saved(self) -> tuple[str, ...]:
-        """The names of the snapshots that were taken so, oldest first."""
+        """Return the names of the snapshots that include the machine's memory, oldest first."""
 
     async def restore(self) -> None:
-        """Let the machine, which is off, be as in its latest snapshot: paused, with its memory.
+        """Start the powered-off machine, paused, from the disk and the memory of its latest snapshot.
 
         Raises:
-            MachineError: that one has no memory, or can't be used.
+            MachineError: that snapshot has no memory, or is unusable.
         """

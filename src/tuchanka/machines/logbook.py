@@ -78,7 +78,10 @@ class Logbook:
             self._file = None
 
     def write(self, where: str, argv: Sequence[str], began: float, ending: str, output: str, *, failed: bool) -> None:
-        """Add a program that has ended; ``began`` is a time of the monotonic clock."""
+        """Log a program that has ended on the machine ``where``; ``began`` is monotonic, and ``ending`` its status.
+
+        Unless it has ``failed``, its output is shortened, and it is left out of a file that is too large already.
+        """
         self.machines.add(where)
         if not self.live and not failed and self.size > MOST_BYTES:
             return
@@ -184,7 +187,7 @@ def log_step(stage: str, node: str, began: float, *, failed: bool) -> None:
 
 
 def may_explain(error: BaseException) -> bool:
-    """Say whether the log may have more than the error says: not for bad input, nor for a refusal beforehand."""
+    """Say whether this command's log may explain the error: not for bad input, nor for a refusal before any step."""
     book = CURRENT.get()
     if book is None or book.path is None:
         return False

@@ -29,6 +29,7 @@ class _Output(asyncio.SubprocessProtocol):
     """What a program has written so far: the last words of one that hangs say why it does."""
 
     def __init__(self) -> None:
+        """Collect a child's stdout (1) and stderr (2); ``end`` is set once it has exited and its pipes are closed."""
         self.written = {1: bytearray(), 2: bytearray()}
         self.end = asyncio.Event()
 
@@ -40,6 +41,7 @@ class _Output(asyncio.SubprocessProtocol):
 
     @property
     def streams(self) -> tuple[bytes, bytes]:
+        """The child's stdout and stderr so far."""
         return bytes(self.written[1]), bytes(self.written[2])
 
 
@@ -61,7 +63,7 @@ async def run(
     """
     began = time.monotonic()
     try:
-        process, said = await asyncio.get_running_loop().subprocess_exec(_Output, *argv, env=_environment(env))
+        process, output = await asyncio.get_running_loop().subprocess_exec(_Output, *argv, env=_environment(env))
     except OSError as error:
         raise _start_error(argv, began, error, where, hint) from error
     pipe = cast("asyncio.WriteTransport", process.get_pipe_transport(0))
@@ -69,18 +71,18 @@ async def run(
         pipe.write(stdin)
         pipe.write_eof()
         async with asyncio.timeout(seconds):
-            await said.end.wait()
+            await output.end.wait()
     except TimeoutError as error:
-        raise _deadline_error(argv, began, seconds, said.streams, where, hint) from error
+        raise _deadline_error(argv, began, seconds, output.streams, where, hint) from error
     except asyncio.CancelledError:
-        log(HERE, argv, began, "interrupted", *said.streams)
+        log(HERE, argv, began, "interrupted", *output.streams)
         raise
     finally:
         if pipe.get_write_buffer_size():
             pipe.abort()
         process.close()  # kills it, and waits for no child of its own that has the pipes
-        await said.end.wait()
-    return _outcome(argv, began, process.get_returncode() or 0, said.streams, check=check, where=where, hint=hint)
+        await output.end.wait()
+    return _outcome(argv, began, process.get_returncode() or 0, output.streams, check=check, where=where, hint=hint)
 
 
 def run_now(
@@ -133,6 +135,7 @@ def _name(argv: Sequence[str]) -> str:
 
 
 def _start_error(argv: Sequence[str], began: float, error: OSError, where: str, hint: str) -> HostError:
+    """Log that a local program could not be started, and return the error to raise; ``began`` is monotonic."""
     why = f"can't be run: {error.strerror or error}"
     what = f"{_name(argv)} was not found" if isinstance(error, FileNotFoundError) else f"{_name(argv)} {why}"
     log(HERE, argv, began, what)
@@ -142,6 +145,7 @@ def _start_error(argv: Sequence[str], began: float, error: OSError, where: str, 
 def _deadline_error(
     argv: Sequence[str], began: float, seconds: float, output: tuple[bytes, bytes], where: str, hint: str
 ) -> DeadlineExceeded:
+    """Log that a local program was killed after ``seconds``, with its ``output``, and return the error to raise."""
     log(HERE, argv, began, f"killed after {seconds:g} s", *output)
     return DeadlineExceeded(f"{_name(argv)} did not finish within {seconds:g} s", where=where, hint=hint)
 

@@ -42,12 +42,12 @@ class Line:
 
     @property
     def queue_s(self) -> float:
-        """The longest wait for the link. TCP fills a link only if its queue holds a round trip."""
+        """The seconds for which a frame may queue at a congested link; TCP needs a round trip's worth to fill it."""
         return max(QUEUE_S, 2 * self.delay_s)
 
 
 def find_site_line(topology: Topology) -> Line:
-    """Return one direction of the link between two sites. Pure."""
+    """Return the one-way delay (s) and the bandwidth (bit/s) between two sites of the topology. Pure."""
     return Line(topology.network.round_trip_ms / 2000, topology.network.bandwidth_mbit * 10**6)
 
 
@@ -64,7 +64,11 @@ def render_classification(topology: Topology) -> str:
 
 
 def render_port(machine: str, site_line: Line, added_s: float, *, has_netem: bool) -> str:
-    """Return the script that shapes a machine's port, with the delay ``added_s`` for all its frames. Pure."""
+    """Return the shell script that sets the delay and bandwidth of a machine's bridge port with tc. Pure.
+
+    Frames from other sites get ``site_line``'s delay and rate, and all frames the extra delay ``added_s``. Unless the
+    kernel ``has_netem``, they are diverted through ``delay_line.py``.
+    """
     port = interface(machine)
     lines = {FAR: replace(site_line, delay_s=site_line.delay_s + added_s)} if site_line != Line() else {}
     lines |= {NEAR: Line(added_s)} if added_s else {}
@@ -82,6 +86,7 @@ def render_port(machine: str, site_line: Line, added_s: float, *, has_netem: boo
 
 
 def _render_netem(port: str, kind: int, line: Line) -> list[str]:
+    """Return the tc command that gives the port's htb class ``kind`` the delay and the rate of ``line``, by netem."""
     # netem's limit includes the frames that are under way.
     limit = max(round(line.rate * (line.delay_s + line.queue_s) / FRAME_BITS), 32) if line.rate else UNLIMITED_FRAMES
     rate = f" rate {line.rate}bit" if line.rate else ""
@@ -143,12 +148,15 @@ class ShapedTraffic(BridgeTraffic):
             self._locate_mark(machine).unlink(missing_ok=True)
 
     def _locate_mark(self, machine: str) -> Path:
+        """Return the file whose existence records that ``delay`` was applied to the machine."""
         return self.folder / f"delayed.{machine}"
 
     def _render(self, machine: str, added_s: float) -> str:
+        """Return the tc script for the machine's port: the delay between sites, plus ``added_s`` for all frames."""
         return render_port(machine, find_site_line(self.topology), added_s, has_netem=has_netem())
 
     async def _shape(self, machine: str, added_s: float) -> None:
+        """Apply the delay between sites, plus ``added_s`` seconds, to the machine's bridge port, under a lock."""
         locked = ("flock", "--close", str(self.folder), "sh", "-ec", self._render(machine, added_s))
         await programs.run([*self.enter(), *locked], seconds=SHAPE_S)
 

@@ -236,6 +236,7 @@ class GuestMachine(LabMachine, SshNode, OwnKernel):
     def __init__(
         self, lab: LabPaths, name: str, address: IPv4Address, *, limits: Limits, to: Destination, has_bmc: bool
     ) -> None:
+        """Describe a lab's virtual machine, which SSH reaches at ``to``; nothing is created or started."""
         LabMachine.__init__(self, lab, name, has_bmc=has_bmc)
         SshNode.__init__(self, to)
         self.address = address
@@ -243,7 +244,7 @@ class GuestMachine(LabMachine, SshNode, OwnKernel):
 
     @property
     def seed_file(self) -> Path:
-        """What the machine unpacks at its first boot."""
+        """The tar archive of files that the machine unpacks at its first boot."""
         return self.paths.disk / "seed.tar"
 
     @abstractmethod

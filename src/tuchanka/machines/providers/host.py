@@ -89,7 +89,7 @@ def of_kernel(feature: str, complaint: str, needed_for: str, module: str = "") -
 
 
 def of_cgroups(mountinfo: str, unified_controllers: str) -> HostCheck:
-    """Whether the memory and pids controllers can be used, on cgroup v2 or v1 (also beside v2, "hybrid").
+    """Return the host check of the memory and pids controllers, on cgroup v2 or v1 (also beside v2, "hybrid").
 
     ``mountinfo`` is the text of ``/proc/self/mountinfo``, ``unified_controllers`` that of ``cgroup.controllers``
     at the root of the v2 tree, empty where there is none.

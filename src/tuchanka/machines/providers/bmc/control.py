@@ -147,7 +147,9 @@ async def ask(run: Path, machine: str, words: str) -> str | None:
 
 
 async def behave(run: Path, machine: str, behaviour: BmcBehaviour, other: str) -> None:
-    """Set a simulated BMC's behaviour; with ``wrong node``, it switches the machine ``other``.
+    """Set a simulated BMC's behaviour; with ``wrong node``, it controls the machine ``other`` instead.
+
+    ``run`` is the directory of the BMC daemon's socket and state.
 
     Without a daemon, ``works`` takes effect at the next start, and any other behaviour raises ``MachineError``.
     """

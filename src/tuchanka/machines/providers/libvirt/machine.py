@@ -82,6 +82,7 @@ class LibvirtMachine(GuestMachine):
         return "off" if self._process() is None else "on"
 
     async def _ask(self, verb: str, *words: str, seconds: float = CUT_S) -> str:
+        """Run ``virsh VERB MACHINE WORDS`` and return its output; raise if it fails or exceeds ``seconds``."""
         return await virsh(self.libvirt.socket, verb, self.name, *words, seconds=seconds)
 
     async def _monitor(self, command: str, **arguments: object) -> Any:
@@ -93,7 +94,7 @@ class LibvirtMachine(GuestMachine):
         return answer["return"]
 
     async def power_on(self) -> None:
-        """Boot it, unless it is on, and end a pause."""
+        """Boot the virtual machine unless it is on, and resume it if it is paused."""
         async with self.starting():
             if self._process() is None:
                 await self._forgotten()
@@ -112,6 +113,7 @@ class LibvirtMachine(GuestMachine):
         return described
 
     def _domain(self, folder: Path) -> Domain:
+        """Return the machine's libvirt domain definition, with the root and data disks in ``folder``."""
         return Domain(
             lab=self.lab.label,
             name=self.name,
@@ -182,6 +184,7 @@ class LibvirtMachine(GuestMachine):
         await self._set_watchdog(works=True)
 
     async def _set_watchdog(self, *, works: bool) -> float:
+        """Make the watchdog's expiry reset the machine or do nothing, also after boots; return the monotonic time."""
         self.keep(self.paths.watchdog_fails, there=not works)
         if self._process() is not None:
             await self._monitor("watchdog-set-action", action="reset" if works else "none")
@@ -202,8 +205,8 @@ class LibvirtMachine(GuestMachine):
         layers.freeze(self.paths.disk, name, make)
         if self._process() is not None:
             layers.prepare(self.paths.disk, make)
-            seen = await self._monitor("query-block")
-            await self._monitor("transaction", actions=domain.onto(domain.links(self.paths.disk), seen))
+            block_devices = await self._monitor("query-block")
+            await self._monitor("transaction", actions=domain.onto(domain.links(self.paths.disk), block_devices))
 
     async def rollback(self, name: str | None) -> None:
         """Return the powered-off machine's disk to a snapshot (``None``: empty), and delete the later snapshots."""
@@ -239,6 +242,7 @@ class LibvirtMachine(GuestMachine):
     # --- Pause
 
     async def _set_paused(self, *, paused: bool) -> None:
+        """Suspend the virtual machine, or resume it, by virsh."""
         await self._ask("suspend" if paused else "resume")
 
     async def paused(self) -> bool:

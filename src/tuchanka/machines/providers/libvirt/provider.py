@@ -43,7 +43,7 @@ def why_not_kvm(device: Path = DEVICE, modules: Path = MODULES) -> str:
 
 
 def uses_kvm(asked: Accelerator) -> bool:
-    """Say whether machines get KVM.
+    """Say whether machines get KVM, given the configured accelerator: ``kvm``, ``tcg`` (emulation) or ``auto``.
 
     Raises:
         HostError: it was asked for, and isn't there.
@@ -64,7 +64,7 @@ IPV6 = Path("/proc/net/if_inet6")
 
 
 def host_checks(_: Path) -> tuple[HostCheck, ...]:
-    """Look at the processor and the kernel. What needs root is left out without it."""
+    """Return the checks of this host's processor and kernel for virtual machines; without root, some are omitted."""
     tried = (of_kernel("bridge and veth", try_links(), "the lab's networks", "-a bridge veth"),)
     return (
         of_processor(platform.machine()),
@@ -77,14 +77,14 @@ def host_checks(_: Path) -> tuple[HostCheck, ...]:
 
 
 def of_processor(machine: str) -> HostCheck:
-    """``machine`` as in ``uname -m``."""
+    """Return the host check that the processor architecture ``machine``, as in ``uname -m``, is supported."""
     ok = machine == MACHINE
     remedy = "" if ok else f"use a host with an {MACHINE} processor, or the provider nspawn"
     return HostCheck("processor", ok, machine, "the virtual machines", remedy)
 
 
 def of_accelerator(why_not: str) -> HostCheck:
-    """Machines run without KVM, too; ``why_not`` says what stands in its way."""
+    """Return the host check of KVM; ``why_not`` is its obstacle, or empty. It always passes, as QEMU can emulate."""
     found = f"not usable: {why_not}; machines are emulated, and several times slower" if why_not else "works"
     return HostCheck("KVM", ok=True, found=found, needed_for="virtual machines at full speed")
 
@@ -93,14 +93,14 @@ def of_accelerator(why_not: str) -> HostCheck:
 
 
 def missing() -> Missing:
-    """Return what virtual machines on this host don't have.
+    """Return each lab capability (a protocol class) that virtual machines lack on this host → the reason.
 
-    Delays they have everywhere: their own kernels make them, see ``guest.GuestTraffic``.
+    Network delays are always available, because the guests' own kernels make them; see ``guest.GuestTraffic``.
     """
     return {
         Stall: NO_STALL,
         SlowSystemDisk: NO_SLOWING,
-        **{one: why for one, why in host.missing().items() if one is not Latency},
+        **{capability: why for capability, why in host.missing().items() if capability is not Latency},
     }
 
 
@@ -115,9 +115,9 @@ class LibvirtProvider(LabProvider):
     async def make_image(self, note: Callable[[str], None]) -> None:
         """Build the base images that the lab needs, and the disks and kernels that are made of them."""
         await super().make_image(note)
-        for one in self.recipes:
+        for recipe in self.recipes:
             note("making the machines' disks")
-            await disk_images.make_disks(root_of(one), DATA, self.topology.limits)
+            await disk_images.make_disks(root_of(recipe), DATA, self.topology.limits)
 
     async def start_hypervisor(self) -> None:
         """Make the bridge for commands, and start the lab's libvirt, with the logins for ``fence_virsh``."""
@@ -132,7 +132,7 @@ class LibvirtProvider(LabProvider):
 
         What a killed command has left running in them ends with its connection: see ``ssh.KEEPER``.
         """
-        if any([await self.machine(one.name).power_state() == "on" for one in self.topology.machines]):
+        if any([await self.machine(machine.name).power_state() == "on" for machine in self.topology.machines]):
             await hypervisor.ensure(self.paths)
 
     def machine(self, name: str) -> LibvirtMachine:
