@@ -14,29 +14,30 @@ from tuchanka.trials.faults.network import SWITCH_REBOOT_S, around_each, cut_fau
 
 
 def needs_two_networks(cluster: Cluster) -> str:
-    """Return why a cluster can't lose only one of its networks."""
+    """Return why a fault of only one network can't be tried on the cluster; empty if it can."""
     return "" if has_two_networks(cluster) else f"{cluster.name} has only one network"
 
 
 def cut_network(network: NetworkName, target: Target) -> Sequence[Cut]:
-    """Return the cuts that take one network from each machine of the target."""
+    """Return the packet-drop rules (cuts) that isolate each target machine on one of its two networks."""
     return [replace(cut, network=network) for cut in around_each(target)]
 
 
 def cross_networks(target: Target) -> Sequence[Cut]:
-    """Return the cuts that leave the target only the client network, and the other nodes only the other network."""
+    """Return packet-drop rules that leave the target only the client network, and other nodes only replication."""
     nodes = (node.name for cluster in target.clusters for node in cluster.nodes)
     others = tuple(target.deployment.machine(name) for name in nodes if name not in target.machine_names)
     return [*cut_network("replication", target), *cut_network("client", replace(target, machines=others))]
 
 
 async def unplug(network: NetworkName, target: Target) -> float:
-    """Pull one cable of every machine of the target."""
+    """Unplug each target machine from one of its two networks; return the monotonic time of the first."""
     machines = (machine for machine in target.machines if isinstance(machine, TwoLinks))
     return min(await together(*(machine.unplug(network) for machine in machines)))
 
 
 def _make_unlink_fault(network: NetworkName, *, expect: str, proves: str) -> Fault:
+    """Return the fault that unplugs a node from one network; ``expect`` and ``proves`` describe it to users."""
     return Fault(
         name=f"unlink-{network}-network",
         family="network",

@@ -11,7 +11,7 @@ from tuchanka.trials.faults.fault import Fault, HealRank, Target
 
 
 def clocks(target: Target) -> list[OwnClock]:
-    """Return the machines that have clocks of their own."""
+    """Return the target's machines whose clocks can be changed independently of this host's clock."""
     return [machine for machine in target.machines if isinstance(machine, OwnClock)]
 
 

@@ -11,7 +11,7 @@ BEGUN = Marks("begun")
 
 
 def mark(deployment: Deployment, operation: str, target: str) -> None:
-    """Record that a fault or an operation is about to begin on the target."""
+    """Record on disk that a fault or operation is about to begin on ``target``, so that healing undoes it."""
     BEGUN.add(deployment.path, f"{operation}.{target}")
 
 
@@ -21,7 +21,7 @@ def unmark(deployment: Deployment, operation: str, target: str) -> None:
 
 
 def has_mark(deployment: Deployment, operation: str, target: str) -> bool:
-    """Say whether the operation was begun on the target, and not undone."""
+    """Say whether a trial has begun this fault or operation on ``target``, and has not undone it yet."""
     return f"{operation}.{target}" in BEGUN.read(deployment.path)
 
 
@@ -38,5 +38,5 @@ def unmark_all(deployment: Deployment, operation: str) -> None:
 
 
 def forget(deployment: Deployment) -> None:
-    """Delete all marks, after a rollback has undone every fault and operation."""
+    """Delete all records of begun faults and operations (marks), after a rollback has undone them."""
     BEGUN.clear(deployment.path)

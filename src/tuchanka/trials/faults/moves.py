@@ -48,19 +48,22 @@ MARK = "move"
 
 
 def two_instances(cluster: Cluster) -> str:
-    """Return why no database can move within a cluster."""
+    """Return why a database can't be moved to another instance of this cluster; empty if it can."""
     return "" if len(cluster.instances) > 1 else f"{cluster.name} has no second instance for a database to move to"
 
 
 def both(target: Target) -> tuple[Cluster, Instance, Instance]:
-    """Return the cluster, the instance that is watched (or the first), which is the source, and another one."""
+    """Return the target's cluster, and the source and the destination instance for a test move of a database.
+
+    The source is the instance that the trial measures, or else the first.
+    """
     (cluster,) = target.clusters
     source = target.instance or cluster.instances[0]
     return cluster, source, next(instance for instance in cluster.instances if instance.name != source.name)
 
 
 async def create_database(target: Target) -> tuple[str, str]:
-    """Make the database; return the name of its move, and the instance that is to get it."""
+    """Create and fill a test database on the source instance; return the move's name and the destination."""
     cluster, source, other = both(target)
     deployment = target.deployment
     mark(deployment, MARK, cluster.name)
@@ -71,7 +74,7 @@ async def create_database(target: Target) -> tuple[str, str]:
 
 
 async def wait_for_middle(lab: Lab, name: str, copying: asyncio.Task[Move]) -> None:
-    """Wait until some of the database is there, and some isn't.
+    """Wait until the task ``copying`` has copied some, but not all, tables of the database move ``name``.
 
     Raises:
         DeploymentError: all is there already.
@@ -84,14 +87,14 @@ async def wait_for_middle(lab: Lab, name: str, copying: asyncio.Task[Move]) -> N
             )
         if (move := record.known(lab.path, name)) is None:
             return False
-        seen = await engine.standing(lab, move)
-        return 0 < seen.left < seen.tables
+        progress = await engine.standing(lab, move)
+        return 0 < progress.left < progress.tables
 
     await wait_until(middle, deadline_s=COPYING_S, interval_s=0.2, what=f"the copy of {name}")
 
 
 def record_move(target: Target, move: Move, found: Handed) -> None:
-    """Record which instance has the database now, and whether both have the same."""
+    """Add a cutover to the trial's history: the instance that serves now, the data comparison, the downtime."""
     differences = [str(difference) for difference in found.differences]
     # An upgrade is between two versions of the instance that is watched.
     source = move.source.partition("@")[0]
@@ -103,13 +106,14 @@ def record_move(target: Target, move: Move, found: Handed) -> None:
 
 
 async def _cut_over(target: Target, move: Move, budget_s: float) -> None:
+    """Cut a database move over within ``budget_s`` seconds, and record the result in the trial's history."""
     done = await moving.cut_over(target.deployment, move.name, budget_s, Silent())
     if done.handed is not None:
         record_move(target, done.move, done.handed)
 
 
 async def remove_database(target: Target) -> None:
-    """Remove the database, and all that its move has made; what has no primary now is left for the next healing."""
+    """Drop the test database and end its move; skip a cluster that lacks a primary until the next healing."""
     deployment = target.deployment
     for cluster in target.clusters:
         if not has_mark(deployment, MARK, cluster.name):
@@ -128,7 +132,10 @@ async def remove_database(target: Target) -> None:
 
 
 async def refuse_cut(target: Target) -> float:
-    """Stop what the target applies, and cut over within a second; afterwards let it go on, and compare."""
+    """Provoke a cutover that times out, by disabling the subscription of a new move of a test database.
+
+    Then enable the subscription again, and record how both sides compare. Return when the cutover began (monotonic).
+    """
     deployment = target.deployment
     move = await moving.start_move(deployment, *await create_database(target), Silent())
     side = await side_of(deployment, move.target)
@@ -145,29 +152,35 @@ async def refuse_cut(target: Target) -> float:
         gap_s = time.monotonic() - began
         await apply("enable")
         move = record.find(deployment.path, move.name)
-        found = Handed(gap_s, *await engine.compare_served(deployment, move, Silent()))
-        record_move(target, move, found)
+        comparison = Handed(gap_s, *await engine.compare_served(deployment, move, Silent()))
+        record_move(target, move, comparison)
     return began
 
 
 async def lose_source(target: Target) -> float:
-    """Cut the power of the primary that a database is copied from, and bring the move to its end."""
+    """Power off the target's machines midway through the copy of a test database, then complete the cutover.
+
+    Return the monotonic time of the power cut.
+    """
     name, to = await create_database(target)
     copying = asyncio.create_task(moving.start_move(target.deployment, name, to, Silent()))
     try:
         await wait_for_middle(target.deployment, name, copying)
-        lost = min(await together(*(machine.power_off() for machine in target.machines)))
+        cut_at = min(await together(*(machine.power_off() for machine in target.machines)))
         move = await copying
     finally:
         copying.cancel()
         with suppress(asyncio.CancelledError):
             await copying
     await _cut_over(target, move, LONG_S)
-    return lost
+    return cut_at
 
 
 async def lose_target(target: Target) -> float:
-    """Cut the power of the primary that a database is copied to, and bring the move to its end."""
+    """Power off the primary that a test database is being copied to, then complete the cutover.
+
+    That primary is first switched over unless it is on the target's machines. Return the cut's monotonic time.
+    """
     cluster, _, other = both(target)
     if primary_of(await stack_of(cluster).read_roles(target.deployment, cluster, other)) not in target.machine_names:
         await switch_over(target.deployment, cluster, other, Silent(), measure=False)
@@ -175,7 +188,7 @@ async def lose_target(target: Target) -> float:
 
 
 async def heal(target: Target) -> None:
-    """Switch the machines on, and remove what was moved."""
+    """Heal a fault during a move: power the target's machines on, and drop the test database from both sides."""
     await power_on(target)
     await remove_database(target)
 
@@ -185,6 +198,10 @@ def _loss_of(
     apply: Callable[[Target], Awaitable[float]],
     role: Literal["primary", "standby"],
 ) -> Fault:
+    """Return the fault in which one ``side`` of a database move loses its primary's power.
+
+    ``apply`` injects the fault, and ``role`` is the role of the node that a trial chooses as its target.
+    """
     return Fault(
         name=f"{side}-lost-during-move",
         family="moves",

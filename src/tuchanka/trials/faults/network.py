@@ -43,12 +43,15 @@ SWITCH_REBOOT_S = 20.0
 
 
 def label(fault: str, target: Target) -> str:
-    """Return the name under which the cuts of a fault are in force: fault, target, and whose trial it is."""
+    """Return the name under which a fault's packet-drop rules are installed: ``fault.target.cluster``."""
     return f"{fault}.{target.name}.{target.cluster.name if target.cluster else WHOLE_LAB}"
 
 
 def is_of(name: str, target: Target) -> bool:
-    """Say whether cuts hit a machine of the target, and are of its cluster, where it is of one alone."""
+    """Say whether the packet-drop rules installed as ``name`` (``fault.target.cluster``) belong to ``target``.
+
+    They must affect one of its machines. If ``target`` has a cluster, the rules of other clusters don't count.
+    """
     _, hit, owner = name.split(".", 2)
     if target.cluster is not None and owner not in {target.cluster.name, WHOLE_LAB}:
         return False
@@ -57,17 +60,17 @@ def is_of(name: str, target: Target) -> bool:
 
 
 async def block(name: str, cuts: Cuts, target: Target) -> float:
-    """Put the cuts in force under the fault's name; return the monotonic time of that."""
+    """Install the packet-drop rules ``cuts(target)`` for the fault ``name``; return when, in monotonic time."""
     return await target.deployment.provider.network.block(label(name, target), tuple(cuts(target)))
 
 
 async def set_link(target: Target, *, up: bool) -> float:
-    """Set the link of every machine of the target; returns when the first one's was."""
+    """Bring the network link of each target machine up or down; return the monotonic time of the first."""
     return min(await together(*(machine.link(up=up) for machine in target.machines)))
 
 
 async def reconnect(target: Target) -> None:
-    """Put every cable back, and take back the cuts and delays that were injected on the target."""
+    """Heal network faults: bring the target's links up, and remove its packet-drop rules and delays."""
     network = target.deployment.provider.network
     for name in await network.blocked():
         if is_of(name, target):
@@ -81,17 +84,17 @@ async def reconnect(target: Target) -> None:
 
 
 def one_way(sources: Sequence[str], destinations: Sequence[str], *, loss_percent: int = 100) -> tuple[Cut, ...]:
-    """Return the cuts that keep each destination from hearing each source."""
+    """Return the rules (cuts) that drop ``loss_percent`` of the packets from each source to each destination."""
     return tuple(Cut(a, b, loss_percent=loss_percent) for a in sources for b in destinations)
 
 
 def both_ways(these: Sequence[str], those: Sequence[str], *, loss_percent: int = 100) -> tuple[Cut, ...]:
-    """Return the cuts between two groups."""
+    """Return the rules (cuts) that drop ``loss_percent`` of the packets between two groups, in both directions."""
     return one_way(these, those, loss_percent=loss_percent) + one_way(those, these, loss_percent=loss_percent)
 
 
 def bmcs(topology: Topology, machines: Collection[str]) -> list[str]:
-    """Return the BMCs of those of the machines that have one, as ends of cuts."""
+    """Return the names by which packet-drop rules address the BMCs of ``machines``, for those that have a BMC."""
     return [bmc_of(node) for node in topology.bmcs if node in machines]
 
 
@@ -103,7 +106,7 @@ def others(target: Target) -> list[str]:
 
 
 def outside(target: Target) -> list[str]:
-    """Return all machines but the target's, every BMC, and the clients.
+    """Return the names of all that a fault's target can be cut off from: other machines, all BMCs, the clients.
 
     A machine's BMC has a cable of its own, so it is outside, too.
     """
@@ -112,7 +115,7 @@ def outside(target: Target) -> list[str]:
 
 
 def hit_nodes(target: Target) -> list[tuple[Cluster, str]]:
-    """Return the nodes that are hit, each with its cluster."""
+    """Return the cluster and the name of each database node among the fault's target machines."""
     return [
         (cluster, node.name)
         for cluster in target.clusters
@@ -122,30 +125,30 @@ def hit_nodes(target: Target) -> list[tuple[Cluster, str]]:
 
 
 def lose_packets(percent: int, target: Target) -> tuple[Cut, ...]:
-    """Return the cuts that lose a share of everything from and to the machines of a target."""
+    """Return the rules (cuts) that drop ``percent`` % of all packets to and from the target's machines."""
     return both_ways(target.machine_names, outside(target), loss_percent=percent)
 
 
 def around_each(target: Target) -> tuple[Cut, ...]:
-    """Cut each machine of the target off from everything, the target's other machines included."""
+    """Return the packet-drop rules (cuts) that isolate each target machine from everything, even each other."""
     names = target.machine_names
     return (*(Cut(a, b) for a in names for b in names if a != b), *both_ways(names, outside(target)))
 
 
 def around_site(target: Target) -> tuple[Cut, ...]:
-    """Cut what stands in the site, the BMCs too, off from what stands elsewhere, and from the clients."""
+    """Return the packet-drop rules (cuts) that isolate the target site, with its BMCs, from others and clients."""
     topology, rest = target.deployment.topology, others(target)
     inside = [*target.machine_names, *bmcs(topology, target.machine_names)]
     return both_ways(inside, [*rest, *bmcs(topology, rest), CLIENT])
 
 
 def between_nodes(cluster: Cluster) -> tuple[Cut, ...]:
-    """Return the cuts between nodes of different sites."""
+    """Return the packet-drop rules (cuts) between all nodes of the cluster that are in different sites."""
     return tuple(Cut(a.name, b.name) for a in cluster.nodes for b in cluster.nodes if a.site != b.site)
 
 
 def between_sites(topology: Topology, cluster: Cluster) -> tuple[Cut, ...]:
-    """Return the same, and the cuts between a node and the BMCs and proxies in the sites of the other nodes."""
+    """Return the packet-drop rules that cut each node off from the nodes, BMCs and proxies of other nodes' sites."""
     proxies = {name for instance in cluster.instances if instance.proxy for name in instance.proxy.machines}
     sites = {bmc_of(node.name): node.site for node in cluster.nodes if node.bmc}
     sites |= {name: topology.machine(name).site for name in sorted(proxies) if not topology.is_node(name)}
@@ -155,22 +158,22 @@ def between_sites(topology: Topology, cluster: Cluster) -> tuple[Cut, ...]:
 
 
 def from_one_other(cluster: Cluster, name: str) -> tuple[Cut, ...]:
-    """Return the cuts between a node and the one before it, of the first and the last.
+    """Return the packet-drop rules (cuts) between the node ``name`` and its predecessor in the ring of nodes.
 
-    Corosync's token goes round in that order: only neighbours miss it. Others' messages are sent again by a third.
+    Corosync's token goes round in that order, so only neighbours miss it; a third node resends other nodes' messages.
     """
     names = [node.name for node in cluster.nodes]
     return both_ways([name], [names[names.index(name) - 1]])
 
 
 def from_witness(target: Target) -> tuple[Cut, ...]:
-    """Cut the witness off from the machines of the target."""
+    """Return the packet-drop rules (cuts) between the witness and the target's machines; none without a witness."""
     witness = target.deployment.topology.witness
     return both_ways([witness.name] if witness else [], target.machine_names)
 
 
 def replication(cluster: Cluster, nodes: Sequence[str]) -> tuple[Cut, ...]:
-    """Return the cuts between these nodes and the cluster's others for the ports of the instances."""
+    """Return the packet-drop rules (cuts) that block PostgreSQL's ports between ``nodes`` and the other nodes."""
     return tuple(
         Cut(cut.source, cut.destination, tcp_port=instance.port)
         for instance in cluster.instances
@@ -181,7 +184,7 @@ def replication(cluster: Cluster, nodes: Sequence[str]) -> tuple[Cut, ...]:
 
 
 def one_side_serves(target: Target) -> bool:
-    """Say whether one of the sites alone can go on with the instance."""
+    """Say whether, with the sites split, one site alone could serve the target's instance; true if it has none."""
     if target.cluster is None or target.instance is None:
         return True
     sites = {node.site for node in target.cluster.nodes}
@@ -190,7 +193,10 @@ def one_side_serves(target: Target) -> bool:
 
 
 def one_side_is_sure(target: Target) -> bool:
-    """Say the same where neither side reaches the other's BMCs: it takes a watchdog to be sure."""
+    """Say whether service should resume during a split of the sites that also cuts off the BMCs.
+
+    One site must be able to serve alone, and only a watchdog can fence the nodes of the other site.
+    """
     return one_side_serves(target) and (target.cluster is None or target.cluster.fencing.watchdog)
 
 
@@ -209,9 +215,10 @@ def cut_fault(
     gives_up: GivesUp = "by vote",
     hold_s: float = 0.0,
 ) -> Fault:
-    """Return the fault that puts these cuts in force.
+    """Return a network fault that installs the packet-drop rules ``cuts(target)``; healing removes them.
 
-    ``unsettled``: who is in the cluster may change until it is healed, so that daemons end, and others are fenced.
+    ``unsettled``: the membership may change until the healing, so daemons may exit, and other nodes may be fenced.
+    The other arguments become the fields of ``Fault``, which describes them.
     """
     return Fault(
         name=name,
@@ -237,12 +244,12 @@ def cut_fault(
 
 
 async def unlink(target: Target) -> float:
-    """Pull the network cable of every machine of the target."""
+    """Take the network link of each target machine down; return the monotonic time of the first."""
     return await set_link(target, up=False)
 
 
 async def flap(target: Target) -> float:
-    """Pull the cable and put it back, again and again; it is in at the end, and nothing goes on after that."""
+    """Take the target's links down and up again ``FLAPS`` times; return when they first went down (monotonic)."""
     began = 0.0
     for _ in range(FLAPS):
         down = await set_link(target, up=False)
@@ -254,7 +261,7 @@ async def flap(target: Target) -> float:
 
 
 async def delay(target: Target) -> float:
-    """Delay everything that the machines of the target hear."""
+    """Delay all packets to the target's machines by ``DELAY_MS``; return the monotonic time of the first."""
     return min(
         [await target.deployment.provider.network.delay(machine.name, DELAY_MS) for machine in target.machines]
     )
@@ -276,7 +283,7 @@ done
 
 
 def addresses(target: Target) -> list[str]:
-    """Return the primary VIPs that are meant: the watched instance's, or those of every cluster with a witness."""
+    """Return the primary VIP of the target's instance; else those of its cluster, or of all with a witness."""
     clusters = (
         [target.cluster]
         if target.cluster
@@ -295,7 +302,7 @@ def needs_vips(cluster: Cluster) -> str:
 
 
 async def take_addresses(target: Target) -> float:
-    """Give the witness the addresses, and have it announce them; returns when it has them."""
+    """Cause an IP conflict: add the primary VIPs to the witness, and announce them; return when it had them."""
     (witness,) = target.machines
     await witness.run(
         [
@@ -313,16 +320,16 @@ async def take_addresses(target: Target) -> float:
 
 
 async def give_addresses_back(target: Target) -> None:
-    """Take the addresses away from the witness; then their holders announce them, so that clients find those."""
+    """Heal an IP conflict: remove the primary VIPs from the witness, and have their real holders announce them."""
     topology = target.deployment.topology
     for machine in target.machines:
         if topology.witness is None or machine.name != topology.witness.name or await machine.power_state() == "off":
             continue
         await machine.wait_ready()
-        found = (await machine.run(["sh", "-c", GIVE_BACK, "give", *addresses(target)])).stdout.split()
-        for node in [node for cluster in topology.clusters if found for node in target.deployment.nodes(cluster)]:
+        removed = (await machine.run(["sh", "-c", GIVE_BACK, "give", *addresses(target)])).stdout.split()
+        for node in [node for cluster in topology.clusters if removed for node in target.deployment.nodes(cluster)]:
             if await node.power_state() == "on":
-                await run_inside(node, "announce", *found)
+                await run_inside(node, "announce", *removed)
 
 
 FAULTS = (

@@ -44,12 +44,14 @@ class Program:
 
 
 def processes_of(path: str, title: str = "") -> Callable[[Spot], tuple[Processes, ...]]:
-    """Choose every process of one program, or those whose command line has the pattern ``title``."""
+    """Return a selector of the processes that run the program ``path``, with ``title`` in their command line."""
     return lambda _: (Processes(program=path, folder="", title=title),)
 
 
 def of_instances(title: str = "") -> Callable[[Spot], tuple[Processes, ...]]:
-    """Choose the processes of the target's instance, or of every instance where none is named.
+    """Return a selector of the PostgreSQL processes of a target's instance, or of all instances if it has none.
+
+    ``title`` is a pattern that their command line must match.
 
     A server and its children all have the data directory as their current directory, even with the postmaster dead.
     """
@@ -281,7 +283,7 @@ async def send_signal(verb: Verb, program: Program, target: Spot) -> float:
 
 
 async def wake(target: Target) -> None:
-    """Wake everything that one of these faults may have frozen. What was killed has a supervisor, or the restore."""
+    """Resume every process that a fault may have frozen on the target; a supervisor or restore handles kills."""
     everything = tuple(
         processes for program in PROGRAMS for processes in program.processes(replace(target, instance=None))
     )
@@ -296,6 +298,7 @@ async def wake(target: Target) -> None:
 
 
 def _fault(program: Program, verb: Literal["kill", "freeze"]) -> Fault:
+    """Return the fault that kills (SIGKILL) or freezes (SIGSTOP) a program's processes."""
     by, expected = ("SIGKILL", program.killed) if verb == "kill" else ("SIGSTOP", program.frozen)
     return Fault(
         name=f"{verb}-{program.name}",

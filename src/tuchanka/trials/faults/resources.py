@@ -40,7 +40,7 @@ FEED = confine("range(os.cpu_count())")
 
 
 async def start_unit(name: str, properties: Sequence[str], command: Sequence[str], target: Target) -> float:
-    """Run a command as a unit of systemd on every machine of the target; return when the first one ran."""
+    """Start a command as the transient systemd unit ``name`` on each target machine; return when the first ran."""
     # Dollars in the command are perl's and the shell's, not systemd's.
     options = [f"--unit={name}", "--collect", "--quiet", "--service-type=exec", "--expand-environment=no"]
     options += [f"--property={text}" for text in (*properties, "KillSignal=SIGKILL")]
@@ -82,7 +82,10 @@ def _fill_script(path: str) -> str:
 
 
 async def heal(target: Target) -> None:
-    """End what uses the resources up. A machine too far gone to be told so loses power."""
+    """Stop the units that exhaust CPU, memory or processes on the target, and delete the files that fill disks.
+
+    A machine that is too starved to run this command is power-cycled first.
+    """
     units = " ".join(UNITS)
     files = " ".join(shlex.quote(f"{folder.rstrip('/')}/{FILLER}") for folder in DISKS.values())
     # A unit that isn't there is none to stop; without memory or processes the command itself comes to nothing.
@@ -110,7 +113,7 @@ async def heal(target: Target) -> None:
 
 
 async def empty_disks(target: Target) -> None:
-    """As ``heal``, of a machine that was fenced, too: off, it would keep what fills its disk, and find it again."""
+    """Heal a full disk: power on the target's machines, which may have been fenced, and delete the filler files."""
     await together(*map(make_ready, target.machines))
     await heal(target)
 

@@ -36,7 +36,7 @@ WRITES = 'touch "$1"/.written && rm "$1"/.written'
 
 
 def list_instances(target: Target, machine: Machine) -> list[Instance]:
-    """Return the instances that are meant on a machine: the target's, or all that have a copy there."""
+    """Return the instances that a fault affects on a machine: the target's instance, else all that run there."""
     if target.instance is not None:
         return [target.instance]
     cluster = target.deployment.topology.cluster_of(machine.name)
@@ -56,13 +56,13 @@ async def run_on_data(command: str, target: Target) -> float:
 
 
 async def ask(machine: Machine, instance: Instance, sql: str, *, check: bool = True) -> tuple[int, str]:
-    """Run SQL in the heartbeat's database of a machine's own copy; return psql's status and what it wrote."""
+    """Run SQL in the test database of the instance's server on ``machine``; return psql's status and output."""
     done = await psql(machine, instance.port, sql, database=instance.paths.heartbeat, timeout=30, check=check)
     return done.status, (done.stdout + done.stderr).strip()
 
 
 async def primary_machine(target: Target, machine: Machine, instance: Instance) -> Machine:
-    """Return the machine with the primary.
+    """Return the machine that runs the instance's primary; ``machine`` is any node of the same cluster.
 
     Raises:
         DeploymentError: there is none.
@@ -103,7 +103,7 @@ async def heal(target: Target) -> None:
 
 
 def failing_disks(target: Target) -> list[DiskFaults]:
-    """Return the machines whose data disks can fail by themselves."""
+    """Return the target's machines that support the injection of I/O errors and delays into their data disks."""
     return [machine for machine in target.machines if isinstance(machine, DiskFaults)]
 
 
@@ -122,22 +122,22 @@ async def heal_disks(target: Target) -> None:
 
 
 async def hang_disk(target: Target) -> float:
-    """Let the data disks of the machines hang."""
+    """Block writes to the data disks of the target's machines; return the monotonic time of the first."""
     return min(await together(*(machine.hang_disk() for machine in target.machines)))
 
 
 async def release_disk(target: Target) -> None:
-    """Let the data disks of the machines go on."""
+    """Heal a disk hang: unblock writes to the data disks of the target's machines."""
     await together(*(machine.release_disk() for machine in target.machines))
 
 
 async def fail_disk(target: Target) -> float:
-    """Let every access of the data disks end with an I/O error."""
+    """Make each access to the target's data disks fail with an I/O error; return the first's monotonic time."""
     return min(await together(*(machine.fail_disk() for machine in failing_disks(target))))
 
 
 async def slow_disk(target: Target) -> float:
-    """Let every access of the data disks take longer."""
+    """Add ``DELAY_MS`` to each access to the target's data disks; return the monotonic time of the first."""
     return min(await together(*(machine.slow_disk(DELAY_MS) for machine in failing_disks(target))))
 
 

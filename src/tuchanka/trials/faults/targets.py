@@ -24,11 +24,7 @@ TAKES: Mapping[Scope, tuple[Kind, ...]] = {
 
 
 def kind_of(topology: Topology, name: str) -> Kind:
-    """Say what the name stands for in the topology.
-
-    Raises:
-        UnknownName: for nothing.
-    """
+    """Return what ``name`` is: witness, service (machine), site, cluster or node; else raise ``UnknownName``."""
     sites = [site.name for site in topology.sites]
     clusters = [cluster.name for cluster in topology.clusters]
     if topology.witness is not None and name == topology.witness.name:
@@ -119,14 +115,19 @@ def resolve(
 
 
 def _node(cluster: Cluster, instance: str, wanted: str, roles: Mapping[str, str], random: Random) -> str:
+    """Return the node for ``wanted``: a node's name as it is, or for a role a random node that has that role.
+
+    ``roles`` maps nodes to roles; "random" matches each node of the instance. Raise ``DeploymentError`` if none
+    matches.
+    """
     if wanted not in ROLES:
         return wanted
-    kept = [name for name in cluster.instance(instance).nodes if wanted in {"random", roles.get(name)}]
-    if not kept:
+    candidates = [name for name in cluster.instance(instance).nodes if wanted in {"random", roles.get(name)}]
+    if not candidates:
         raise DeploymentError(
             f"{instance} has no {wanted}", where=cluster.name, hint="run 'tuchanka status' for details"
         )
-    return random.choice(kept)
+    return random.choice(candidates)
 
 
 def machines_of(topology: Topology, cluster: Cluster | None, scope: Scope, target: str) -> tuple[str, ...]:
@@ -157,13 +158,12 @@ def make_target(
     name: str,
     primary: str | None,
 ) -> Target:
-    """Return the target of a fault (``None``: of any), whose name ``resolve`` or ``check_target`` let through.
+    """Return the ``Target`` of a fault: the lab's existing machines for the node, site or cluster ``name``.
 
-    Without a cluster it is the one that the target belongs to; a site and what is no node belong to all of them.
-    Machines of the topology that the lab doesn't have are left out.
-
-    Raises:
-        DeploymentError: it has none of them.
+    ``name`` must have passed ``resolve`` or ``check_target``; a ``fault`` of ``None`` means any fault. ``cluster``
+    defaults to that of ``name``; a site or a machine that is no node belongs to all clusters. ``instance`` is the
+    instance that a trial measures, and ``primary`` its primary's node. Raise ``DeploymentError`` if none of the
+    machines exists.
     """
     if cluster is None:
         match kind_of(lab.topology, name):

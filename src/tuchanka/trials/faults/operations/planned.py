@@ -39,7 +39,10 @@ def nodes(target: Target, cluster: Cluster) -> list[str]:
 
 @contextmanager
 def _under_way(target: Target, work: Unfinished, hit: str) -> Iterator[None]:
-    """Record ``work`` on the node or cluster ``hit`` for the healing to undo, unless the block is refused."""
+    """Record that ``work`` begins on the node or cluster ``hit``, so that healing undoes it.
+
+    The record is dropped if the block raises ``SwitchoverRefused``.
+    """
     mark(target.deployment, work, hit)
     try:
         yield

@@ -20,19 +20,19 @@ MARK = "upgrade"
 
 
 def needs_older_version(cluster: Cluster) -> str:
-    """Return why no instance of a cluster can be upgraded."""
+    """Return why the cluster has no instance for a major upgrade trial; empty if it has one."""
     behind = any(instance.postgresql < OWN_VERSION for instance in cluster.instances)
     return "" if behind else f"{cluster.name} has no PostgreSQL older than {OWN_VERSION}"
 
 
 def choose_instance(cluster: Cluster, watched: Instance | None) -> Instance:
-    """Return the older instance that is upgraded: the one that is watched, if it is one. Pure."""
+    """Return an instance older than ``OWN_VERSION`` to upgrade; prefer ``watched``, which the trial measures."""
     behind = [instance for instance in cluster.instances if instance.postgresql < OWN_VERSION]
     return watched if watched in behind else behind[0]
 
 
 async def upgrade(target: Target) -> float:
-    """Upgrade the instance; returns when the new version, which had followed, began to take over."""
+    """Upgrade an instance online to the major version ``OWN_VERSION``; return when the cutover began (monotonic)."""
     (cluster,) = target.clusters
     old = choose_instance(cluster, target.instance)
     mark(target.deployment, MARK, cluster.name)
@@ -43,7 +43,7 @@ async def upgrade(target: Target) -> float:
 
 
 async def go_back(target: Target) -> None:
-    """Let the old version serve again, and remove the new one."""
+    """Undo a trial's major upgrade: cut back over to the old PostgreSQL version, and remove the new version."""
     for cluster in target.clusters:
         if not has_mark(target.deployment, MARK, cluster.name):
             continue

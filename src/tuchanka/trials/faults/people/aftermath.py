@@ -48,13 +48,13 @@ STOP = """\
 
 
 async def keep_out(target: Target, node: str) -> None:
-    """Keep a node from rejoining at its next boot, where the node would be faster than the simulated person."""
+    """Disable a node's automatic rejoin, which at the next boot would preempt the simulated administrator."""
     if any(cluster.heals_itself for cluster in target.clusters):
         await target.deployment.machine(node).run(["sh", "-c", FORBID, "rejoin"])
 
 
 async def fail_over(target: Target, cluster: Cluster, instance: Instance) -> tuple[str, str]:
-    """Cut the power of the instance's primary, and wait for the next one; return the nodes of both.
+    """Power off the instance's primary, disable its rejoin, and await the failover; return old and new node.
 
     Raises:
         DeploymentError: there is no primary.
@@ -78,7 +78,7 @@ async def fail_over(target: Target, cluster: Cluster, instance: Instance) -> tup
 
 
 async def start_second_primary(target: Target) -> float:
-    """Lose the primary, and start its server by hand after the failover; return when it had taken writes."""
+    """Cause a split brain: fail over, start the old primary by hand, and write to it; return the monotonic time."""
     (cluster,) = target.clusters
     instance = target.instance or cluster.instances[0]
     old, _ = await fail_over(target, cluster, instance)
@@ -89,7 +89,7 @@ async def start_second_primary(target: Target) -> float:
 
 
 async def promote_standby(target: Target) -> float:
-    """Promote a standby by hand, beside the primary, and write there; return when it had taken that."""
+    """Cause a split brain: promote a standby by hand, and write to it; return the monotonic time after that."""
     (cluster,) = target.clusters
     instance = target.instance or cluster.instances[0]
     roles = await read_known_roles(target.deployment, cluster, instance)
@@ -100,21 +100,29 @@ async def promote_standby(target: Target) -> float:
 
 
 async def end_second_primary(target: Target) -> None:
-    """Stop what was started or promoted by hand, and restore its node by force: what it took is nothing to keep."""
+    """Heal a split brain: stop each primary that was started or promoted by hand, and force its node's restore.
+
+    The commits of that server are discarded.
+    """
     for name in (SECOND_PRIMARY, PROMOTED):
         await _restore_marked(target, name)
 
 
 async def _restore_marked(target: Target, name: str) -> None:
+    """Stop the hand-made primary on each node recorded for the fault ``name``, and force a restore of the node.
+
+    A node that the cluster has made a primary meanwhile is not restored. A node's record stays while there is no
+    primary.
+    """
     deployment = target.deployment
     for cluster in target.clusters:
         stack = stack_of(cluster)
         for node in [node.name for node in cluster.nodes if has_mark(deployment, name, node.name)]:
             await make_ready(deployment.machine(node))
-            kept = [instance for instance in cluster.instances if node in instance.nodes]
-            for instance in kept:
+            instances = [instance for instance in cluster.instances if node in instance.nodes]
+            for instance in instances:
                 await run_script(target, node, instance, STOP)
-            primaries = {primary_of(await stack.read_roles(deployment, cluster, instance)) for instance in kept}
+            primaries = {primary_of(await stack.read_roles(deployment, cluster, instance)) for instance in instances}
             if None in primaries:
                 continue  # there is nothing to restore it from; the mark stays for the next healing
             if node not in primaries:
@@ -125,29 +133,32 @@ async def _restore_marked(target: Target, name: str) -> None:
 
 
 async def leave_old_primary_alone(target: Target) -> float:
-    """Lose the primary, then its successor, and start the cluster on the first; returns when the second went."""
+    """Fail over, power off the new primary too, and start the cluster on only the outdated old primary's node.
+
+    Return the monotonic time of the second power cut, after waiting long enough for a wrong promotion to happen.
+    """
     (cluster,) = target.clusters
     old, new = await fail_over(target, cluster, target.instance or cluster.instances[0])
     await asyncio.sleep(SERVED_S)
-    went = await target.deployment.machine(new).power_off()
+    cut_at = await target.deployment.machine(new).power_off()
     machine = target.deployment.machine(old)
     await make_ready(machine)
     await machine.run(["pcs", "cluster", "start"], timeout=START_S, check=False)
     await asyncio.sleep(ALONE_S)
-    return went
+    return cut_at
 
 
 async def replace_disk(target: Target) -> float:
-    """Cut the power, and give the machines back with nothing on their data disks; returns when the power went."""
+    """Simulate a new disk: power-cycle the target's machines, and empty their data disks; return the cut's time."""
     await together(*(keep_out(target, name) for name in target.machine_names))
-    went = await power_off(target)
+    cut_at = await power_off(target)
     await power_on(target)
     await together(*(machine.run(["sh", "-c", EMPTY]) for machine in target.machines))
-    return went
+    return cut_at
 
 
 def a_pair(cluster: Cluster) -> str:
-    """Return why the loss of two nodes leaves more than the old primary."""
+    """Return why the cluster doesn't suit a fault that needs exactly two nodes and a standby; empty if it does."""
     return needs_standby(cluster) or ("" if len(cluster.nodes) == 2 else f"{cluster.name} has more than two nodes")
 
 

@@ -70,6 +70,7 @@ class Mistake:
 
 
 async def _do(target: Target, cluster: Cluster, instance: Instance, mistake: Mistake) -> float:
+    """Run the scripts of an administrator's mistake, each on its role's nodes; return when the last began."""
     roles = await read_known_roles(target.deployment, cluster, instance)
     standby, primary = find_standby_and_primary(cluster, instance, roles)
     nodes = {"primary": (primary,), "standby": (standby,), "all": instance.nodes}
@@ -104,6 +105,7 @@ async def run_script(target: Target, node: str, instance: Instance, script: str)
 
 
 def _instances(target: Target, cluster: Cluster) -> tuple[Instance, ...]:
+    """Return the instance that the trial measures, or else all instances of the cluster that have a standby."""
     return (
         (target.instance,)
         if target.instance
@@ -112,7 +114,11 @@ def _instances(target: Target, cluster: Cluster) -> tuple[Instance, ...]:
 
 
 async def _apply(mistake: Mistake, target: Target, *, lose_primary: bool) -> float:
-    """Make the mistake, and with ``lose_primary`` cut the power next; return when the fault took effect."""
+    """Inject an administrator's mistake, and with ``lose_primary`` then cut the target's power.
+
+    Return the monotonic time of the power cut, else of the switchover if the mistake includes one, else of the
+    mistake.
+    """
     moments = []
     for cluster in target.clusters:
         mark(target.deployment, mistake.name, cluster.name)
@@ -126,7 +132,7 @@ async def _apply(mistake: Mistake, target: Target, *, lose_primary: bool) -> flo
 
 
 async def _undo(mistake: Mistake, target: Target) -> None:
-    """Take the mistake back on every node that is on, in each cluster that is marked for it."""
+    """Run the undo script of an administrator's mistake on all powered nodes of each cluster where it was made."""
     for cluster in target.clusters:
         if not has_mark(target.deployment, mistake.name, cluster.name):
             continue
@@ -140,7 +146,7 @@ async def _undo(mistake: Mistake, target: Target) -> None:
 
 
 async def _restore_and_undo(mistake: Mistake, target: Target) -> None:
-    """Power the lost primary on, restore it if the mistake outlasts that, and take the mistake back."""
+    """Power the lost primary on, and undo an administrator's mistake; if it ``outlasts``, first restore the node."""
     await power_on(target)
     if mistake.outlasts:
         for cluster in target.clusters:
@@ -150,6 +156,7 @@ async def _restore_and_undo(mistake: Mistake, target: Target) -> None:
 
 
 def _alone(mistake: Mistake) -> Fault:
+    """Return the fault that consists of only this administrator's mistake, without the loss of a node."""
     return Fault(
         name=mistake.name,
         family="people",
@@ -171,6 +178,7 @@ def _alone(mistake: Mistake) -> Fault:
 
 
 def _then_primary(mistake: Mistake) -> Fault:
+    """Return the fault in which an administrator's mistake is followed by a power cut of the primary."""
     return Fault(
         name=f"{mistake.name}-then-primary",
         family="people",
@@ -193,7 +201,7 @@ def _then_primary(mistake: Mistake) -> Fault:
 
 
 def faults_of(mistakes: Sequence[Mistake]) -> tuple[Fault, ...]:
-    """Return each alone and, where that is tried, with the loss of the primary after it."""
+    """Return a fault for each administrator's mistake; with ``then_primary``, another that also loses the primary."""
     return tuple(
         fault
         for mistake in mistakes

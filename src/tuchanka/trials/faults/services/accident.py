@@ -41,10 +41,11 @@ DROP = "DROP TABLE IF EXISTS public.tuchanka_accident"
 
 
 def differences(begun: Sequence[float], at: float, found: Collection[float]) -> tuple[int, int, int]:
-    """Return how many rows were acknowledged by ``at``, how many of them weren't found, and how many too many were.
+    """Check a PITR to the Unix time ``at``: return the numbers of expected rows, missing rows and surplus rows.
 
-    ``begun`` is when each row's commit began, in order, and last when something was done after all of them: a row had
-    been acknowledged when the next one began. The one that was under way at that time may be there or not.
+    A row is the time at which its commit began. ``found`` has the recovered rows; ``begun`` has all rows in order,
+    and then a time after the last. A row was acknowledged when the next began; the row under way at ``at`` may be
+    there or not.
     """
     acknowledged = {row for row, following in pairwise(begun) if following <= at}
     later = {row for row in begun if row > at}
@@ -52,7 +53,7 @@ def differences(begun: Sequence[float], at: float, found: Collection[float]) -> 
 
 
 async def have_accident(target: Target) -> float:
-    """Delete rows, and restore the instance aside on the target, as it was the second before."""
+    """Delete test rows, and recover them by PITR to a temporary server on the target; return the deletion's time."""
     return min(
         [
             await _delete_and_restore(target, machine, instance)
@@ -63,37 +64,43 @@ async def have_accident(target: Target) -> float:
 
 
 async def _delete_and_restore(target: Target, machine: Machine, instance: Instance) -> float:
+    """Write and delete test rows, recover to just before that on a temporary server, and record the comparison.
+
+    The temporary server runs on ``machine``. Return the monotonic time of the deletion.
+    """
     await wait_for_backup(target, machine, instance)
     primary, aside = await primary_machine(target, machine, instance), _aside(machine, instance)
     mark(target.deployment, NAME, machine.name)
     await ask(primary, instance, WRITE)
     begun = await _times(primary, instance, ROWS)
-    struck = time.monotonic()
+    deleted_at = time.monotonic()
     deleted = await _times(primary, instance, DELETE)
     at = math.floor(deleted[0]) - 1
     point = PointInTime("time", at=datetime.fromtimestamp(at, UTC))
     began = time.monotonic()
     await archive.restore_aside(target.deployment, instance, point, aside, Silent())
     seconds = time.monotonic() - began
-    found = await _times(machine, replace(instance, port=PORT), ROWS)
-    rows, missing, surplus = differences([*begun, *deleted], at, found)
+    recovered = await _times(machine, replace(instance, port=PORT), ROWS)
+    rows, missing, surplus = differences([*begun, *deleted], at, recovered)
     target.record(
         PointRestored(time.monotonic(), instance.name, machine.name, at, rows, missing, surplus, round(seconds, 2))
     )
-    return struck
+    return deleted_at
 
 
 async def _times(machine: Machine, instance: Instance, sql: str) -> list[float]:
+    """Run a query on the machine's copy of the instance, and return its values, which are Unix times."""
     _, answer = await ask(machine, instance, sql)
     return [float(line) for line in answer.split()]
 
 
 def _aside(machine: Machine, instance: Instance) -> Aside:
+    """Describe the temporary server on ``machine`` to which a trial recovers the instance by PITR."""
     return Aside(instance.name, instance.postgresql, machine.name, PORT, instance.paths.found)
 
 
 async def forget(target: Target) -> None:
-    """Take away what accidents have left: the servers aside, and the table. No other server is touched."""
+    """Heal the PITR test: remove its temporary servers and its table from the target. No other server is touched."""
     deployment = target.deployment
     for machine in await machines_on(
         machine for machine in target.machines if has_mark(deployment, NAME, machine.name)

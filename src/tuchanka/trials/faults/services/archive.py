@@ -104,7 +104,7 @@ async def stay_away(target: Target) -> float:
 
 
 async def outrun(primary: Machine, instance: Instance, standby: str) -> None:
-    """Write WAL, drop the standby's slot and checkpoint, until the primary has removed its current segment."""
+    """Make the primary remove WAL that the absent ``standby`` needs: write WAL, drop its slot, and checkpoint."""
     _, file = await ask(primary, instance, FILE)
     _, chunks = await ask(primary, instance, CHUNKS)
     for _ in range(int(chunks)):
@@ -129,7 +129,7 @@ DONE_S = 120.0
 
 
 async def damage_object(target: Target) -> float:
-    """Damage the newest WAL file in the archive, and see that the store notices when it is read.
+    """Corrupt the newest WAL file in the S3 store, check that reading it fails, and return the monotonic time.
 
     Raises:
         MachineError: the store has no such file, or doesn't notice.

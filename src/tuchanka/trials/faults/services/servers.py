@@ -19,21 +19,21 @@ NEEDS = (Runner, Power)
 
 
 async def machines_on(machines: Iterable[Machine]) -> tuple[Machine, ...]:
-    """Return those that are on, ready to be told something."""
-    found = [machine for machine in machines if await machine.power_state() == "on"]
-    for machine in found:
+    """Return the machines that are powered on, after waiting until they accept commands."""
+    powered = [machine for machine in machines if await machine.power_state() == "on"]
+    for machine in powered:
         await machine.wait_ready()
-    return tuple(found)
+    return tuple(powered)
 
 
 async def that_run(service: str, target: Target) -> tuple[Machine, ...]:
-    """Return the machines of the target that run the service and are on, ready to be told something."""
+    """Return the target's powered-on machines that run an auxiliary service (such as LDAP), once they have booted."""
     running = {machine.name for machine in target.deployment.topology.services if service in machine.runs}
     return await machines_on(machine for machine in target.machines if machine.name in running)
 
 
 def all_that_run(service: str, target: Target) -> list[Machine]:
-    """Return the machines of the lab that run the service."""
+    """Return all lab machines that the topology assigns an auxiliary service, such as LDAP or the KDC."""
     deployment = target.deployment
     return [deployment.machine(machine.name) for machine in deployment.topology.services if service in machine.runs]
 
@@ -65,9 +65,10 @@ class Failure:
 
 
 def failures(service: str, correct: str, expect: str, *ways: Failure) -> tuple[Fault, ...]:
-    """Return the faults of a service, each alone and followed by the loss of the primary.
+    """Return two faults for each way an auxiliary service can fail: alone, and followed by the primary's loss.
 
-    The script ``correct`` takes back any of them, and is safe where the service runs.
+    The script ``correct`` undoes any of them, and is safe where the service runs. ``expect`` describes the outcome of
+    the failure alone.
     """
     heal = partial(heal_script, service, correct)
 
@@ -81,6 +82,7 @@ def failures(service: str, correct: str, expect: str, *ways: Failure) -> tuple[F
 
 
 def _alone(way: Failure, expect: str, heal: Heal) -> Fault:
+    """Return the fault in which only an auxiliary service fails, in this ``way``; ``expect`` is the outcome."""
     return Fault(
         name=way.name,
         family="services",
@@ -97,6 +99,8 @@ def _alone(way: Failure, expect: str, heal: Heal) -> Fault:
 
 
 def _then_primary(way: Failure, service: str, heal: Heal) -> Fault:
+    """Return the fault in which an auxiliary service fails in this ``way``, and then the primary loses power."""
+
     async def fail(target: Target) -> float:
         await run_on_all(all_that_run(service, target), way.script)
         return await power_off(target)
