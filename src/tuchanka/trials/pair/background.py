@@ -32,13 +32,14 @@ class BackgroundPair:
         return await asyncio.wrap_future(self.submit(work))
 
     async def _track[T](self, work: Coroutine[Any, Any, T]) -> T:
+        """Await a coroutine as a task that ``stop`` can find and cancel."""
         task = asyncio.create_task(work)
         self._submitted.add(task)
         task.add_done_callback(self._submitted.discard)
         return await task
 
     async def start(self, programs: Path, options: ServerOptions) -> None:
-        """Create the servers."""
+        """Create and start a throwaway primary and standby with the PostgreSQL binaries in ``programs``."""
         self.servers = await self._resources.enter_async_context(run_servers(programs, options))
 
     async def stop(self) -> None:

@@ -25,6 +25,7 @@ class Proxy:
     """Forwards connections in the running event loop. ``links`` are open; new connections go to ``server``."""
 
     def __init__(self, traffic: Traffic) -> None:
+        """Bind a free loopback port that refuses clients until ``forward_to``; ``traffic`` counts their work."""
         self._listener = _bind(0)
         self.port: int = self._listener.getsockname()[1]
         self.traffic = traffic
@@ -94,6 +95,7 @@ class Proxy:
             await asyncio.wait([accepting])
 
     async def _accept(self) -> None:
+        """Accept client connections until cancelled, and forward each to the current server."""
         while True:
             await wait_for_socket(self._listener.fileno())  # a cancelled sock_accept may lose an accepted socket
             try:
@@ -103,6 +105,7 @@ class Proxy:
                 await asyncio.sleep(RETRY_S)
 
     async def _check_request(self, link: Link, moment: Moment) -> None:
+        """Pass a client's request to the ``intercept`` hook, if any, if its link leads to the current server."""
         if self.intercept and link.server and link.server is self.server:
             await self.intercept(link, moment)
 

@@ -91,6 +91,7 @@ class Servers:
     primary: Server
 
     def __init__(self, workspace: Workspace, lifeline: Lifeline, programs: Path, options: ServerOptions) -> None:
+        """Create the TCP proxies and the password of a throwaway primary and standby; ``create`` starts those."""
         self.workspace, self.lifeline, self._programs, self._options = workspace, lifeline, programs, options
         self.traffic = Traffic()
         self.entrances = [Proxy(self.traffic) for _ in range(4)]
@@ -232,7 +233,7 @@ class Servers:
             proxy.intercept = check if proxy in self.clients else None
 
     def note_fault(self) -> None:
-        """Note whether the application has connected before this fault, and count its traffic anew."""
+        """At a fault, set ``has_met_a_fault`` if the application had logged in before; reset the traffic counters."""
         self.has_met_a_fault |= self.traffic.logins > 0
         self.traffic.clear()
 
@@ -249,7 +250,7 @@ class Servers:
         return [value.decode(errors="replace") for value in values if value is not None]
 
     async def measure_work(self) -> int:
-        """Return a number that grows while the primary answers the application, or executes one of its statements."""
+        """Poll the primary; return a counter that grows while the application gets replies or executes SQL."""
         self._seen_executing += int(await self.primary.ask(EXECUTES))
         return self._seen_executing + self.traffic.replied.total()
 
@@ -269,6 +270,7 @@ class Servers:
         return f"postgresql://{APPLICATION}:{self.password}@{hosts}/{APPLICATION}?{'&'.join(parameters)}".rstrip("?")
 
     def _name_directory(self) -> Path:
+        """Return the path of a new, numbered data directory; it is not created."""
         self._created += 1
         return self.workspace.data / str(self._created)
 

@@ -72,6 +72,11 @@ class PairTrial(Rounds):
         *,
         can_finish: Callable[[float], Awaitable[bool]],
     ) -> None:
+        """Prepare one failover trial of an application on a throwaway primary and standby (``pair``).
+
+        ``keep`` adds an event to the history. ``can_finish`` tells whether the client exits within so many seconds
+        without a fault.
+        """
         super().__init__(session)
         self.was_interrupted = self.is_applicable = True
         self._pair, self._servers, self._plan, self._keep, self._screen = pair, pair.servers, plan, keep, screen
@@ -88,7 +93,10 @@ class PairTrial(Rounds):
         session.oversight = Oversight(self._transcript.add_line, self._is_silence_a_failure, UNLIMITED_S)
 
     async def run_round(self, number: int, name: str) -> bool:
-        """Run the trial, and record the application's log however the trial ends."""
+        """Run the trial of the fault ``name``; return whether the application, if any, works at the end.
+
+        The application's log is recorded under the round's ``number``, however the trial ends.
+        """
         self.was_interrupted = False
         try:
             return await self._run()
@@ -106,6 +114,10 @@ class PairTrial(Rounds):
                 self._keep(ApplicationLogged(time.monotonic(), number, [words.stamp(text, t) for t, text in lines]))
 
     async def _run(self) -> bool:
+        """Inject the fault under the user's command or application, if any, and then run ``--keys`` and ``--check``.
+
+        Return false if the application did not recover. Raise ``NotTested`` if it never met the fault.
+        """
         if self._plan.command:
             await self._run_command(self._plan.command)
         elif self.options.application:
@@ -126,6 +138,7 @@ class PairTrial(Rounds):
         return True
 
     async def _run_command(self, command: Command) -> None:
+        """Start the user's one-off command, inject the fault while it runs, and raise unless it succeeds."""
         await self.wait_until_steady("before the fault")
         async with run_command(self._servers, command) as process:
 
@@ -149,7 +162,10 @@ class PairTrial(Rounds):
         require_success(command, process.returncode)
 
     async def _run_application(self) -> bool:
-        """Take a client or a probe through the fault, and return whether it works at the end."""
+        """Wait until the user's application works, inject the fault, and return whether it works again at the end.
+
+        After a full recovery, further connections of the application are broken on purpose (``_strike``).
+        """
         watch, plan = self.session.application, self._plan
         start_s = max(START_S, plan.wait_s)
         self._say(f"waiting up to {start_s:g} s for the application's first successes")
@@ -177,9 +193,10 @@ class PairTrial(Rounds):
         return has_recovered
 
     async def _strike(self) -> bool:
-        """Break connections in each state of the protocol, and return whether the application has always recovered.
+        """Break the application's connections in each protocol state ("strikes"); return whether it always recovered.
 
-        The history gets only the attempts after a fatal strike, so that the outage remains that of the failover.
+        The history gets only the attempts after a strike that it did not survive, so that the outage remains that of
+        the failover.
         """
         fault = self._plan.fault
         rounds = fault.strikes if self._plan.strikes is None else self._plan.strikes
@@ -214,7 +231,10 @@ class PairTrial(Rounds):
         return False
 
     async def _has_finished(self, ending: Ending) -> bool:
-        """Return whether the client has exited because its work was done."""
+        """Return whether the client exited because its work was done, not because its connection was broken.
+
+        If ``ending`` is unclear, the client is run again without any fault, to see whether it exits by itself.
+        """
         if ending is not Ending.UNCLEAR:
             return ending is Ending.FINISHED
         limit_s = 2 * (time.monotonic() - self._started)
@@ -222,7 +242,10 @@ class PairTrial(Rounds):
         return await self._can_finish(limit_s)
 
     async def _wait_for_strike(self, striker: Striker, attempts: list[Attempt]) -> bool:
-        """Arm the striker, and return whether the application has come to one of the round's remaining moments."""
+        """Arm ``striker`` to break a connection in a protocol state not yet tested; return whether it broke one.
+
+        ``attempts`` is the live list of the application's operations; all but the last are dropped first.
+        """
         if not striker.schedule.pending or has_exited(attempts):
             return False
         del attempts[:-1]
@@ -240,7 +263,10 @@ class PairTrial(Rounds):
         return not striker.is_armed
 
     async def _wait_after_strike(self, striker: Striker, attempts: list[Attempt]) -> bool:
-        """Wait for a success after the strike, and for the end of each hang; return whether the success came."""
+        """After ``striker`` broke a connection, wait for a success and the end of all hangs; return whether one came.
+
+        ``attempts`` is the live list of the application's operations. A connection that still hangs ends the round.
+        """
 
         def has_succeeded() -> bool:
             return any(attempt.outcome == "ok" and attempt.t > striker.struck_at for attempt in attempts)
@@ -256,7 +282,10 @@ class PairTrial(Rounds):
         return has_succeeded()
 
     async def _wait_until_calm(self, attempts: list[Attempt]) -> bool:
-        """Wait for steady successes after the last strike, and return whether they came."""
+        """After the last deliberate connection break, wait for steady successes; return whether they came.
+
+        ``attempts`` is the live list of the application's operations.
+        """
         watch, fed = ApplicationWatch(), len(attempts)
 
         def is_decided() -> bool:
@@ -272,15 +301,18 @@ class PairTrial(Rounds):
 
     @property
     def _recovery_s(self) -> float:
+        """How many seconds the application may take to recover: the wait limit, or ``--max-outage`` if longer."""
         return max(self._wait_s, self.options.objectives.max_outage_s or 0.0)
 
     async def _require_connections(self) -> None:
+        """Raise ``NotTested`` unless the application connects in time, and uses the standby if it has to."""
         limit_s = min(FIRST_CONNECTION_S, self._wait_s)
         if not await self._watch(limit_s, self._has_connected):
             raise NotTested("the application never connected to the pair", hint=CONNECT)
         await self._require_replica(limit_s)
 
     async def _require_replica(self, limit_s: float) -> None:
+        """For a fault without failover, raise ``NotApplicable`` unless the standby is read within ``limit_s``."""
         standby, succeeded = self._servers.standby, self._servers.traffic.succeeded
         if self._plan.fault.fails_over or standby is None:
             return
@@ -289,14 +321,21 @@ class PairTrial(Rounds):
             raise NotApplicable("the application did not use the standby", hint=hint)
 
     async def _require_keys(self) -> None:
-        """Refuse a query that doesn't fit the application's keys: the fault would be blamed for them."""
-        found = await self._compare_keys()
-        if found.acknowledged and found.lost == found.acknowledged:
-            what = f"even before the fault, the query of --keys lacks every key, such as {found.lost_examples[0]}"
+        """Before the fault, raise if the ``--keys`` query returns none of the keys that the application committed.
+
+        Otherwise the fault would be blamed for a wrong query.
+        """
+        counts = await self._compare_keys()
+        if counts.acknowledged and counts.lost == counts.acknowledged:
+            what = f"even before the fault, the query of --keys lacks every key, such as {counts.lost_examples[0]}"
             raise NotHeld(what, hint="print 'ok KEY' after the commit, and select the same text")
 
     async def _inject(self, has_ended: Callable[[], bool] = lambda: False) -> float:
-        """Inject the fault, and return the time at which the downtime began, once it is over."""
+        """Inject the fault, wait until it is over, and return the monotonic time at which the downtime began.
+
+        The application's requests may be held back to time the fault; ``has_ended`` says whether the application has
+        exited.
+        """
         fault, downtime_s = self._plan.fault, self._plan.downtime_s
         standby = await self._pair.call(self._servers.prepare_standby())
         await self._sample()
@@ -322,11 +361,16 @@ class PairTrial(Rounds):
         return began
 
     async def _wait_for_database(self) -> None:
+        """Wait until test writes succeed steadily after the fault, and record that the service is stable."""
         await self.wait_until_steady("after the fault", since=self._back)
         self.session.trials.stable(time.monotonic())
 
     async def _recover(self, since: float) -> bool:
-        """Wait for steady successes, and for the connections to be in order; return whether the application works."""
+        """Wait until the application succeeds steadily after the monotonic time ``since``; return whether it does.
+
+        Also wait, up to the limit, until its hanging connections end and it has restored its LISTEN channels and
+        advisory locks.
+        """
         if not await self._wait_for_successes(since):
             return False
         deadline = time.monotonic() + self._wait_s
@@ -347,6 +391,10 @@ class PairTrial(Rounds):
         return self._is_steady(since) or await self._wait_for_successes(since)
 
     async def _wait_for_successes(self, since: float) -> bool:
+        """Wait until the application succeeds steadily after the monotonic time ``since``; return whether it does.
+
+        The wait ends early if the application exits, or keeps failing beyond ``--max-outage``.
+        """
         watch, max_outage_s = self.session.application, self.options.objectives.max_outage_s
         began, limit_s = time.monotonic(), self._recovery_s
 
@@ -363,10 +411,11 @@ class PairTrial(Rounds):
         return self._is_steady(since)
 
     def _is_steady(self, since: float) -> bool:
+        """Whether the application has succeeded without a failure for ``stable_s``, all of it after ``since``."""
         return self.session.application.is_steady(since + self.options.stable_s, self.options.stable_s)
 
     def _is_silence_a_failure(self) -> bool:
-        """Tell an outage from the application's own rhythm, which may have pauses of any length."""
+        """Whether the application's present silence is an outage due to the fault, rather than a usual pause."""
         watch, now = self.session.application, time.monotonic()
         if now < self._injected:
             return False
@@ -378,9 +427,11 @@ class PairTrial(Rounds):
         return bool(self._servers.traffic.logins or self._servers.traffic.succeeded)
 
     async def _sample(self) -> None:
+        """Refresh ``_seen``, the snapshot of the application's connections, statements and locks."""
         self._seen = await self._pair.call(self._monitor.sample(self.session.trials.number))
 
     async def _measure_progress(self) -> int:
+        """Return a progress counter: the application's successful statements plus the primary's reply bytes."""
         await self._sample()
         return self._seen.statements + self._servers.traffic.replied[self._servers.primary.address]
 
@@ -396,12 +447,14 @@ class PairTrial(Rounds):
         return False
 
     def _record_connections(self) -> None:
+        """Add the last snapshot of the application's connections to the history, with the results of ``_strike``."""
         fault = self._plan.fault
-        seen = replace(self._seen, strikes=self._strikes, fatal_strike=self._fatal_strike)
-        seen = replace(seen, finished_in_round=self._finished_in_round)
-        self._keep(replace(seen, was_silent=fault.is_silent, failed_over=fault.fails_over))
+        snapshot = replace(self._seen, strikes=self._strikes, fatal_strike=self._fatal_strike)
+        snapshot = replace(snapshot, finished_in_round=self._finished_in_round)
+        self._keep(replace(snapshot, was_silent=fault.is_silent, failed_over=fault.fails_over))
 
     async def _compare_keys(self) -> KeysCompared:
+        """Run the ``--keys`` query, and compare its rows with the keys that the application reported as committed."""
         acknowledged = dict(self._transcript.keys)  # before the query, because the application keeps writing
         try:
             stored = await within(SILENT_S, self._servers.list_values(self._plan.keys), what="the query of --keys")
@@ -415,7 +468,11 @@ class PairTrial(Rounds):
 
 
 def compare_keys(now: float, trial: int, acknowledged: Mapping[str, float], stored: Counter[str]) -> KeysCompared:
-    """Compare the acknowledged keys, which have their times, with the stored keys."""
+    """Count the application's row keys that were lost or duplicated in a trial, as an event at the time ``now``.
+
+    ``acknowledged`` maps each key that it reported as committed to the time; ``stored`` counts the database's rows by
+    key.
+    """
     lost = [key for key in acknowledged if not stored[key]]
     duplicated = [key for key, rows in stored.items() if rows > 1]
     times = [acknowledged[key] for key in lost]
