@@ -39,7 +39,7 @@ class Difference:
 
 
 def differences(report: Report) -> tuple[Difference, ...]:
-    """Return every later run beside the first; nothing where the report doesn't compare."""
+    """Compare each later run's write outages with the first run's, by group of trials; empty unless comparing."""
     if not report.compare:
         return ()
     first, *others = ({replace(group.key, run=""): group for group in groups} for groups in pools(report))
@@ -52,31 +52,32 @@ def differences(report: Report) -> tuple[Difference, ...]:
 
 
 def _beside(first: Mapping[Key, Group], other: Mapping[Key, Group]) -> Iterator[tuple[Key, Key, Key]]:
-    """Yield what stands beside each other, and what to call it: what is of one kind.
+    """Pair up two runs' groups of trials for comparison: yield (key to show, key in ``first``, key in ``other``).
 
-    Where the two runs have no cluster in common, as a lab and a cluster that was measured by its connection string,
-    the same fault of different clusters does.
+    Groups match by cluster, fault and role. If the runs have no cluster in common, such as a lab and a cluster
+    measured by its connection string, they match by fault and role only. A key may be absent from its run.
     """
-    if {one.cluster for one in first} & {one.cluster for one in other}:
+    if {key.cluster for key in first} & {key.cluster for key in other}:
         yield from ((kind, kind, kind) for kind in sorted({*first, *other}))
         return
-    for fault, role in sorted({(one.fault, one.role) for one in (*first, *other)}):
+    for fault, role in sorted({(key.fault, key.role) for key in (*first, *other)}):
         absent = Key("", fault, role)
-        befores = [one for one in sorted(first) if (one.fault, one.role) == (fault, role)] or [absent]
-        afters = [one for one in sorted(other) if (one.fault, one.role) == (fault, role)] or [absent]
+        befores = [key for key in sorted(first) if (key.fault, key.role) == (fault, role)] or [absent]
+        afters = [key for key in sorted(other) if (key.fault, key.role) == (fault, role)] or [absent]
         for before, after in product(befores, afters):
             name = " and ".join(filter(None, (before.cluster, after.cluster)))
             yield Key(name, fault, role), before, after
 
 
 def _difference(key: Key, before: Group | None, after: Group | None) -> Difference:
-    one, two = before.writes if before else (), after.writes if after else ()
+    """Compare the median write outage of a group of trials in two runs; a group is None if its run lacks it."""
+    outages_before, outages_after = before.writes if before else (), after.writes if after else ()
     first, second = before.write_spread if before else None, after.write_spread if after else None
     change = ratio = None
     if first and second and math.isfinite(first.median) and math.isfinite(second.median):
         change = second.median - first.median
         ratio = second.median / first.median if first.median else None
-    interval = difference_interval(one, two)
+    interval = difference_interval(outages_before, outages_after)
     meaning, tone = _meaning(first, second, interval)
     if before and after and not (first and second):
         meaning = "the write outage of a run is unknown"
@@ -87,6 +88,10 @@ def _difference(key: Key, before: Group | None, after: Group | None) -> Differen
 
 
 def _meaning(first: Spread | None, second: Spread | None, interval: Interval | None) -> tuple[str, str]:
+    """Return the conclusion of comparing two samples of write outages, and its rating: "good", "bad" or "".
+
+    ``interval`` is the confidence interval of the second median minus the first; None if there are too few trials.
+    """
     if first is None or second is None:
         return "only in one of the two", ""
     if first.never or second.never:
@@ -120,22 +125,27 @@ class HelperGain:
     recorded: bool = True
 
     def __str__(self) -> str:
-        """Return it as a sentence or two."""
+        """Say which helpers (tuchanka's optional additions to Pacemaker) were on in only one of two compared runs."""
         if not self.recorded:
             return (
                 f"Not every history records which helpers were enabled, so the helpers of {self.later} are unknown."
             )
         sides = ((self.only_first, self.first, self.later), (self.only_later, self.later, self.first))
-        told = "; ".join(f"on in {one}, off in {other}: {', '.join(names)}" for names, one, other in sides if names)
+        listing = "; ".join(
+            f"on in {on_in}, off in {off_in}: {', '.join(names)}" for names, on_in, off_in in sides if names
+        )
         whose = "this helper gains" if len(self.only_first + self.only_later) == 1 else "these helpers gain together"
         if self.only_first and self.only_later:
             whose = "the one set of helpers gains over the other"
         also = f", as far as it is not due to what else differs: {', '.join(self.besides)}" if self.besides else ""
-        return f"Helpers {told}. The differences are what {whose}{also}."
+        return f"Helpers {listing}. The differences are what {whose}{also}."
 
 
 def helper_gains(report: Report) -> tuple[HelperGain, ...]:
-    """Return every later run whose helpers aren't known to be those of the first; nothing where none is compared."""
+    """Return how each later lab run differs from the first in its helpers (tuchanka's additions to Pacemaker).
+
+    Runs with the same helpers are omitted. The result is empty unless the report is a comparison.
+    """
     if not report.compare:
         return ()
     first, *others = report.runs
@@ -144,6 +154,7 @@ def helper_gains(report: Report) -> tuple[HelperGain, ...]:
 
 
 def _gain(first: Run, later: Run) -> HelperGain:
+    """Return which helpers (tuchanka's additions to Pacemaker), and what else, differed between two runs."""
     before, after = _helpers(first), _helpers(later)
     return HelperGain(
         first=first.name,
@@ -156,11 +167,12 @@ def _gain(first: Run, later: Run) -> HelperGain:
 
 
 def _helpers(run: Run) -> dict[str, bool]:
+    """Return name → enabled for tuchanka's optional additions to Pacemaker (helpers) in a run; empty if unknown."""
     return run.started.helpers if run.started else {}
 
 
 def _besides(first: RunStarted | None, later: RunStarted | None) -> tuple[str, ...]:
-    """Return what else of the runs differs."""
+    """Return which of timing profile, provider, cores and versions differ between two runs; empty if unknown."""
     if first is None or later is None:
         return ()
     facts = {
@@ -169,4 +181,4 @@ def _besides(first: RunStarted | None, later: RunStarted | None) -> tuple[str, .
         "cores of the host": (first.cores, later.cores),
         "versions": (first.versions, later.versions),
     }
-    return tuple(name for name, (one, other) in facts.items() if one != other)
+    return tuple(name for name, (before, after) in facts.items() if before != after)

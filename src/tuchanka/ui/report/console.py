@@ -65,30 +65,33 @@ STYLES = {"good": "green", "bad": "bold red", "unknown": "yellow"}
 
 
 def results(report: Report) -> list[RenderableType]:
-    """Return what is printed of a report: every trial of few, the kinds of many; and the differences."""
+    """Return a report's terminal output: a table by trial, or by group if there are many, and further tables."""
     if is_measured(report):
         return [outages_table(report), *drill_results(report)]
     few = len(report.verdicts) <= FEW and not report.compare
-    found = [trials_table(report.verdicts) if few else groups_table(report)]
+    output = [trials_table(report.verdicts) if few else groups_table(report)]
     loads = loads_of_trials(report.verdicts) if few else loads_of_groups(groups_of(report))
     if loads:
-        found.append(load_table(loads))
+        output.append(load_table(loads))
     if habits := list_habit_rows(report.verdicts):
-        found.append(habits_table(habits))
+        output.append(habits_table(habits))
     if not report.compare:
-        found += map(Text, summary(judged for trial in report.trials for judged in trial.recorded.transactions))
-        found += drill_results(report)
-    return [*found, differences_table(report), *map(Text, notes(report))] if report.compare else found
+        output += map(Text, summary(judged for trial in report.trials for judged in trial.recorded.transactions))
+        output += drill_results(report)
+    return [*output, differences_table(report), *map(Text, notes(report))] if report.compare else output
 
 
 def conclusions(report: Report) -> list[RenderableType]:
-    """Return what is left to print of a measurement whose outages were printed as they ended."""
+    """Return the closing terminal lines of ``tuchanka measure``: application results, objectives and problems.
+
+    The outages are omitted, because they were printed as they ended.
+    """
     problems = [Text(f"problem: {problem}", "red") for problem in measured(report).problems]
     return [*drill_results(report), *problems]
 
 
 def drill_results(report: Report) -> list[RenderableType]:
-    """Return the application beside the database, the application's errors, and the objectives; 80 columns wide."""
+    """Return terminal lines on the user's application (outage, errors, hints) and on the RTO and RPO objectives."""
     lines: list[RenderableType] = []
     slowest, application = slowest_application(report.trials), summarize_application(report.trials)
     if slowest and application:
@@ -134,51 +137,56 @@ def trials_table(verdicts: Sequence[Verdict]) -> RenderableType:
     with_application = any(verdict.application for verdict in verdicts)
     figures = (*COLUMNS, "application\noutage") if with_application else COLUMNS
     table = _make_table("Trials", ("#", "fault", "instance", "result"), figures)
-    for one in verdicts:
+    for trial in verdicts:
         table.add_row(
-            str(one.subject.trial),
-            Text(title(one)),
-            Text(clean(one.subject.instance)),
-            Text(describe_result(one.result), STYLES[choose_tone(one.result)]),
-            seconds(one.service.reaction_s),
-            seconds(one.service.read_reaction_s),
-            count(one.commits.acknowledged),
-            Text(count(one.commits.lost), "" if one.commits.lost == 0 else "bold red"),
-            Text(count(one.commits.warned), "" if one.commits.warned == 0 else "bold red"),
-            count(one.commits.indeterminate),
-            "never" if one.safety.dual_primary_s == 0 else Text(seconds(one.safety.dual_primary_s), "bold red"),
-            seconds(one.restoration.restored_s),
-            *([application_outcome(one)] if with_application else []),
+            str(trial.subject.trial),
+            Text(title(trial)),
+            Text(clean(trial.subject.instance)),
+            Text(describe_result(trial.result), STYLES[choose_tone(trial.result)]),
+            seconds(trial.service.reaction_s),
+            seconds(trial.service.read_reaction_s),
+            count(trial.commits.acknowledged),
+            Text(count(trial.commits.lost), "" if trial.commits.lost == 0 else "bold red"),
+            Text(count(trial.commits.warned), "" if trial.commits.warned == 0 else "bold red"),
+            count(trial.commits.indeterminate),
+            "never" if trial.safety.dual_primary_s == 0 else Text(seconds(trial.safety.dual_primary_s), "bold red"),
+            seconds(trial.restoration.restored_s),
+            *([application_outcome(trial)] if with_application else []),
         )
     problems = [
-        Text(f"trial {one.subject.trial}: {clean(problem)}", "red") for one in verdicts for problem in one.problems
+        Text(f"trial {trial.subject.trial}: {clean(problem)}", "red")
+        for trial in verdicts
+        for problem in trial.problems
     ]
     return Group(table, *problems)
 
 
 def outages_table(report: Report) -> RenderableType:
-    """Return a row per outage of what was measured by its connection string, and below it what is wrong."""
-    seen = measured(report)
-    table = _make_table(seen.headline, OUTAGES[:2], OUTAGES[2:-1])
+    """Return the terminal table of the outages that ``tuchanka measure`` saw, followed by its problems."""
+    measurement = measured(report)
+    table = _make_table(measurement.headline, OUTAGES[:2], OUTAGES[2:-1])
     table.add_column(OUTAGES[-1])
-    for one in seen.aways:
-        table.add_row(*map(Text, one.cells))
-    return Group(table if seen.aways else Text(seen.headline), *(Text(problem, "red") for problem in seen.problems))
+    for outage in measurement.aways:
+        table.add_row(*map(Text, outage.cells))
+    return Group(
+        table if measurement.aways else Text(measurement.headline),
+        *(Text(problem, "red") for problem in measurement.problems),
+    )
 
 
 def load_table(loads: Sequence[LoadRow]) -> RenderableType:
-    """Return what clients got of the load."""
+    """Return a terminal table of the background load's throughput, latency and lost commits around the faults."""
     heading = "Under load: acknowledged commits per second, and 99th percentile latency"
     table = _make_table(heading, ("trials",), LOAD_HEAD)
-    for one in loads:
-        cells = zip(LOAD_HEAD, one.cells, strict=True)
-        harm = "" if one.safe else "bold red"
-        table.add_row(Text(one.name), *(Text(cell, harm if name == "lost" else "") for name, cell in cells))
+    for row in loads:
+        cells = zip(LOAD_HEAD, row.cells, strict=True)
+        harm = "" if row.safe else "bold red"
+        table.add_row(Text(row.name), *(Text(cell, harm if name == "lost" else "") for name, cell in cells))
     return table
 
 
 def habits_table(habits: Sequence[LoadRow]) -> RenderableType:
-    """Return how the invariants of the load's habits came out."""
+    """Return a terminal table of the background load's workload patterns (habits) and their invariants' results."""
     table = Table(*HABITS_HEAD, title="Habits of the load", title_justify="left")
     table.columns[1].justify = "right"
     for row in habits:
@@ -187,7 +195,7 @@ def habits_table(habits: Sequence[LoadRow]) -> RenderableType:
 
 
 def groups_table(report: Report) -> RenderableType:
-    """Return a row per kind of trial, and below it the trials that failed."""
+    """Return a terminal table with a row per cluster, fault and target role, followed by the failed trials."""
     writes = ("write outage\nmedian", "95 % interval", "worst", "predicted")
     figures = ("trials", *writes, "read outage\nmedian", "lost", "result")
     table = _make_table(f"{len(report.verdicts)} trials", ("cluster", "fault", "target"), figures)
@@ -199,12 +207,15 @@ def groups_table(report: Report) -> RenderableType:
             Text(one.result, STYLES[one.tone]),
         )
     failed = [one for one in report.verdicts if not one.recovered]
-    told = [Text(f"trial {one.subject.trial}, {title(one)}: {clean(one.problem)}", "red") for one in failed]
-    return Group(table, *told)
+    failures = [Text(f"trial {one.subject.trial}, {title(one)}: {clean(one.problem)}", "red") for one in failed]
+    return Group(table, *failures)
 
 
 def differences_table(report: Report) -> RenderableType:
-    """Return how the later runs differ from the first."""
+    """Return a terminal table that compares the median write outages of each later run with the first run's.
+
+    Lines above it say which of tuchanka's additions to Pacemaker (helpers) differed between the runs.
+    """
     heading = Text(f"compared with {clean(report.runs[0].name)}")
     table = _make_table(heading, ("run", "cluster", "fault", "target"), ("before", "after", "difference", "ratio"))
     table.add_column("what it shows")
@@ -221,8 +232,8 @@ def differences_table(report: Report) -> RenderableType:
 
 
 def has_phases(verdict: Verdict) -> bool:
-    """Say whether the cluster's reaction had any phase: it has none where writes went on and no node was fenced."""
-    return bool(verdict.fencing) or any(found is not None for found in verdict.anatomy.seconds.values())
+    """Say whether a trial has failover phases or a fencing to show; it has none if writes went on unaffected."""
+    return bool(verdict.fencing) or any(duration is not None for duration in verdict.anatomy.seconds.values())
 
 
 def phases_table(verdict: Verdict) -> RenderableType:
@@ -236,5 +247,5 @@ def phases_table(verdict: Verdict) -> RenderableType:
         table.add_row(
             Text(row.name), row.predicted, row.measured, row.reached, Text(row.remark, "yellow" if row.off else "dim")
         )
-    fenced = [Text(f"  {fencing_line(one)}", "" if one.well else "red") for one in verdict.fencing]
+    fenced = [Text(f"  {fencing_line(fencing)}", "" if fencing.well else "red") for fencing in verdict.fencing]
     return Group(table, *fenced) if fenced else table

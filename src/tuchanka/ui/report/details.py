@@ -29,9 +29,9 @@ from tuchanka.ui.report.wording import (
 
 
 def details(verdict: Verdict) -> list[Figure]:
-    """Return every figure of a trial, in the order of its table."""
+    """Return all measured figures of a trial (outages, commits, safety, recovery) as the rows of its detail table."""
     service, commits, safety = verdict.service, verdict.commits, verdict.safety
-    found = [
+    figures = [
         Figure("Write outage", seconds(service.reaction_s), why_no_reaction(verdict) or _longer(verdict)),
         Figure(
             "Read outage",
@@ -97,22 +97,22 @@ def details(verdict: Verdict) -> list[Figure]:
     ]
     if service.later_failed_reads or service.later_stale_reads:
         value = f"{count(service.later_failed_reads)} / {count(service.later_stale_reads)}"
-        found.append(Figure("Reads failed / stale during the repair", value, later_reads(verdict)))
+        figures.append(Figure("Reads failed / stale during the repair", value, later_reads(verdict)))
     if verdict.application:
         last_error = "".join(f"last error: {error}" for error in verdict.application.errors[:1])
         tone = "" if verdict.application.recovered else "bad"
-        found.insert(1, Figure("Application outage", application_outcome(verdict), last_error, tone))
-    found += _load(verdict.load) if verdict.load else []
-    found += [_fenced(one) for one in verdict.fencing]
+        figures.insert(1, Figure("Application outage", application_outcome(verdict), last_error, tone))
+    figures += _load(verdict.load) if verdict.load else []
+    figures += [_fenced(one) for one in verdict.fencing]
     if service.reads_back:
-        found.append(
+        figures.append(
             Figure("Reads went back", f"{count(service.reads_back)} times", "an older row than the read before")
         )
     if service.later_outages:
         longest = f"the longest {_until(service.later_away_s)}"
-        found.append(Figure("Outages during the repair", count(service.later_outages), longest, tone="bad"))
+        figures.append(Figure("Outages during the repair", count(service.later_outages), longest, tone="bad"))
     late = f"{count(verdict.recording.recorder_late)} times late" if verdict.recording.recorder_late else "never late"
-    found.append(
+    figures.append(
         Figure(
             "The recorder itself",
             late,
@@ -120,22 +120,23 @@ def details(verdict: Verdict) -> list[Figure]:
         )
     )
     if not verdict.is_complete:  # the usual reasons for a missing figure presume a whole trial
-        found = [Figure(figure.name, NONE, NO_END) if figure.value == NONE else figure for figure in found]
-    return [Figure(one.name, one.value, clean(one.remark), one.tone) for one in found]
+        figures = [Figure(figure.name, NONE, NO_END) if figure.value == NONE else figure for figure in figures]
+    return [Figure(one.name, one.value, clean(one.remark), one.tone) for one in figures]
 
 
 def later_reads(verdict: Verdict) -> str:
-    """Return how long fresh reads were away while the cluster was repaired; empty where they weren't."""
+    """Describe how long standby reads were stale or failed during the repair after a fault; empty if never."""
     away_s = verdict.service.later_reads_away_s
     return "" if away_s == 0 else f"no fresh read {_until(away_s)} during the repair"
 
 
 def _until(away_s: float | None) -> str:
+    """Phrase an outage's length as "for 2.0 s", or as "to the end" if it never ended (None)."""
     return "to the end" if away_s is None else f"for {seconds(away_s)}"
 
 
 def _load(load: LoadFigures) -> list[Figure]:
-    """Return what clients got of the load, and what became of its commits."""
+    """Return a trial's figures of the background load: throughput and latency around the fault, and lost commits."""
     within = "acknowledged commits per second, and 99th percentile latency"
     return [
         Figure("Load before the fault", load_in_short(load.before), within),
@@ -154,19 +155,19 @@ def _load(load: LoadFigures) -> list[Figure]:
 
 
 def _fenced(one: Fencing) -> Figure:
-    """Return who fenced whom, by what, how long that took and when it was asked for."""
+    """Return a report's figure for one fencing: who fenced which node, the method, the duration, any failure."""
     name = f"{one.target} fenced by {one.by}"
     asked = f"by {one.how or 'an unknown method'}, requested {seconds(one.requested)} after the fault"
-    words = f"{asked}; {one.words}" if one.words else asked
+    remark = f"{asked}; {one.words}" if one.words else asked
     if one.ended is None:
-        return Figure(name, "never done", words, tone="bad")
+        return Figure(name, "never done", remark, tone="bad")
     if not one.well:
-        return Figure(name, "failed", words, tone="bad")
-    return Figure(name, f"after {seconds(one.seconds)}", words)
+        return Figure(name, "failed", remark, tone="bad")
+    return Figure(name, f"after {seconds(one.seconds)}", remark)
 
 
 def _describe_lost(verdict: Verdict) -> str:
-    """Return the numbers of the lost writes as ranges, or why there are none."""
+    """Return the remark on a trial's lost commits: the lost test writes' sequence numbers, or why none are listed."""
     if verdict.commits.lost is None:
         return "the commits were never counted"
     if not verdict.commits.lost:
@@ -183,15 +184,18 @@ def _describe_restore(verdict: Verdict) -> str:
 
 
 def _there(survived: int | None) -> str:
+    """Return a remark's suffix on how many doubtful commits were later found in the database; empty if unknown."""
     return "" if survived is None else f"; {survived} were committed"
 
 
 def _longer(verdict: Verdict) -> str:
+    """Return a write outage's remark: the time from the first failed write, if much shorter, and the prediction."""
     predicted = "" if verdict.predicted_s is None else f"{seconds(verdict.predicted_s)} predicted"
     return ", ".join(filter(None, (verdict.service.noticed_late, predicted)))
 
 
 def _uncounted(verdict: Verdict) -> str:
+    """Return a remark on the acknowledged commits that came after the check for lost commits; empty if none."""
     if not verdict.commits.uncounted:
         return ""
     return f"{count(verdict.commits.uncounted)} of them after the count, while the cluster was repaired"
@@ -212,16 +216,19 @@ def _describe_margin(verdict: Verdict) -> Figure:
 
 
 def key_figures(report: Report, totals: dict[str, Any]) -> list[Figure]:
-    """Return what people in a hurry read below the headline. ``totals`` as in ``summary.totals``."""
+    """Return the figures below a report's headline: read outage, lost commits, two primaries, and the result.
+
+    ``totals`` is the result of ``summary.totals``.
+    """
     verdicts = report.verdicts
     single = verdicts[0] if len(verdicts) == 1 else None
     lost, dual = totals["lost"], totals["dual_primary_s"]
-    judged = sum(one.commits.acknowledged - one.commits.uncounted for one in verdicts)
-    alike = len({(one.subject.cluster, one.subject.fault, one.subject.target_role) for one in verdicts}) == 1
+    judged = sum(trial.commits.acknowledged - trial.commits.uncounted for trial in verdicts)
+    alike = len({(trial.subject.cluster, trial.subject.fault, trial.subject.target_role) for trial in verdicts}) == 1
     return [
         _reaction(
             "read outage",
-            [one.service.read_reaction_s for one in verdicts],
+            [trial.service.read_reaction_s for trial in verdicts],
             _of_reads(single) if single else "",
             alike=alike,
         ),
@@ -243,7 +250,7 @@ def key_figures(report: Report, totals: dict[str, Any]) -> list[Figure]:
 
 
 def _rate_harm(amount: float | None) -> str:
-    """Return the tone of an amount of harm; None is an unknown amount."""
+    """Return the colour class for lost commits or split-brain seconds: "good" if 0, "unknown" if None, else "bad"."""
     if amount is None:
         return "unknown"
     return "bad" if amount else "good"
@@ -266,13 +273,13 @@ def _describe_result(report: Report) -> Figure:
 
 
 def _of_reads(verdict: Verdict) -> str:
-    """Return whose figure it is, and that the repair took reads away as well, where it did."""
+    """Return the remark on a trial's read outage: its source or why it is absent, and any outage in the repair."""
     later = later_reads(verdict)
     return (why_no_read_reaction(verdict) or "the slowest standby VIP") + (f"; {later}" if later else "")
 
 
 def _of_load(load: dict[str, int | None]) -> Figure:
-    """Return what became of the commits of a load beside the heartbeat."""
+    """Return the report's figure of the background load's lost commits, from its totals over all trials."""
     lost = load["lost"]
     remark = "the commits were not counted in every trial" if lost is None else ""
     value = f"{count(lost)} of {count(load['acknowledged'])}"
@@ -280,14 +287,18 @@ def _of_load(load: dict[str, int | None]) -> Figure:
 
 
 def _no_proof(lost: float, trials: int) -> str:
-    """Return what none lost in a few trials leaves open."""
+    """If several trials lost no commit, return a caveat with the 95 % bound on the share that might; else ""."""
     if lost or trials == 1:
         return ""
     return f"in none of {trials} trials: up to {100 * may_still_be(trials):.0f} % of such trials may still lose some"
 
 
 def _reaction(name: str, values: Sequence[float | None], remark: str, *, alike: bool) -> Figure:
-    """Return the median of what is alike; of trials of different kinds only the longest says something."""
+    """Summarize the trials' outages, in seconds, as the report's figure ``name``; None values are ignored.
+
+    This is the median if all trials are ``alike`` (same cluster, fault and role), and otherwise the longest.
+    ``remark`` is used for a single trial, or if there is no value.
+    """
     known = [value for value in values if value is not None]
     if not known:
         return Figure(name, NONE, remark or f"no {name} was measured")

@@ -29,7 +29,7 @@ class ObjectiveRow:
 
     @property
     def tone(self) -> str:
-        """The class of the colour of ``met``."""
+        """The colour class of the row: "good" if the objective was met, "bad" if missed, otherwise "unknown"."""
         return {"met": "good", "missed": "bad"}.get(self.met, "unknown")
 
     @property
@@ -60,12 +60,12 @@ class DrillRecord:
 
 
 def drill_records(report: Report) -> list[DrillRecord]:
-    """Return the record of each run that has noted who ran it."""
+    """Return an audit record (operator, times, RTO and RPO results) for each run whose history names its operator."""
     return [_record(run) for run in report.runs if any(trial.recorded.drill for trial in run.trials)]
 
 
 def notes(report: Report) -> list[str]:
-    """Return what the runs say about their own meaning; a note that is not true of every run names its runs."""
+    """Return the caveats to print below a report's headline; one that applies to only some runs names them."""
     runs_by_note: dict[str, dict[str, None]] = {}
     for trial in report.trials:
         drill = trial.recorded.drill
@@ -78,28 +78,35 @@ def notes(report: Report) -> list[str]:
 
 
 def list_caveats(trial: ReportedTrial) -> Iterator[str]:
-    """Yield the observations about the application's connections that don't fail a trial."""
-    seen = trial.recorded.connections
-    if seen is None or not trial.verdict.recovered:
+    """Yield notes on what a passed trial of an application did and did not test.
+
+    A "strike" is a connection that the trial broke on purpose after the failover, in a chosen protocol state.
+    """
+    state = trial.recorded.connections
+    if state is None or not trial.verdict.recovered:
         return
-    if struck := [f"{number} {moment}" for moment, number in seen.strikes.items() if number]:
+    if struck := [f"{number} {moment}" for moment, number in state.strikes.items() if number]:
         yield f"The application survived further broken connections: {', '.join(struck)}."
-    if absent := [moment for moment, number in seen.strikes.items() if not number]:
-        reason = "the client ended first" if seen.finished_in_round else "no connection was seen in that state"
+    if absent := [moment for moment, number in state.strikes.items() if not number]:
+        reason = "the client ended first" if state.finished_in_round else "no connection was seen in that state"
         yield f"Not tested, because {reason}: {', '.join(absent)}."
-    if seen.finished_in_round:
-        yield f"The client finished in round {seen.finished_in_round} of the strikes. A longer run can find leaks."
-    if seen.stale:
-        yield f"Connections that still lead to the old primary: {seen.stale}. --watch TIME waits for their next use."
-    if seen.missing:
-        yield f"The command ended without restoring {', '.join(seen.missing[:5])}."
-    for old, new in list(seen.replaced.items())[:5]:
+    if state.finished_in_round:
+        yield f"The client finished in round {state.finished_in_round} of the strikes. A longer run can find leaks."
+    if state.stale:
+        yield f"Connections that still lead to the old primary: {state.stale}. --watch TIME waits for their next use."
+    if state.missing:
+        yield f"The command ended without restoring {', '.join(state.missing[:5])}."
+    for old, new in list(state.replaced.items())[:5]:
         yield f"The application did not restore {old}, but has taken {new}."
 
 
 def list_advice(trial: ReportedTrial) -> list[str]:
-    """Return what helps against a trial's findings, or else against the errors of an application that was slow."""
-    seen, keys, figures = trial.recorded.connections, trial.recorded.keys, trial.verdict.application
+    """Return hints for the developer of the tested application, based on a trial's failed checks and errors.
+
+    The hints from its error messages are used only if it never recovered, or recovered over a second after the
+    database.
+    """
+    connections, keys, figures = trial.recorded.connections, trial.recorded.keys, trial.verdict.application
     violated = {check.name for check in trial.verdict.checks if check.outcome == "violated"}
     fits = {
         advice.SET_TIMEOUTS: HANGS in violated,
@@ -107,30 +114,33 @@ def list_advice(trial: ReportedTrial) -> list[str]:
         advice.READ_FROM_PRIMARY: LAG in violated,
         advice.RETRY_IDEMPOTENTLY: bool(keys and keys.duplicated),
         advice.KEEP_RUNNING: bool(
-            seen and seen.fatal_strike and figures and f"{EXITED} 0" in "".join(figures.errors)
+            connections and connections.fatal_strike and figures and f"{EXITED} 0" in "".join(figures.errors)
         ),
         advice.RELEASE_CONNECTIONS: _may_leak(trial),
     }
-    found = [text for text, does_fit in fits.items() if does_fit]
-    if figures is None or (seen and (trial.verdict.recovered or not seen.failed_over)):
-        return found
+    hints = [text for text, does_fit in fits.items() if does_fit]
+    if figures is None or (connections and (trial.verdict.recovered or not connections.failed_over)):
+        return hints
     if figures.outage_s is None:
-        return list(dict.fromkeys([*figures.advice, *found]))
-    if found or figures.outage_s <= (trial.verdict.recovery.database_s or 0.0) + 1:
-        return found
+        return list(dict.fromkeys([*figures.advice, *hints]))
+    if hints or figures.outage_s <= (trial.verdict.recovery.database_s or 0.0) + 1:
+        return hints
     return list(figures.advice)
 
 
 def _may_leak(trial: ReportedTrial) -> bool:
-    """Whether the application kept running without success after a strike, and no known error explains that."""
-    seen, figures = trial.recorded.connections, trial.verdict.application
-    if not seen or not seen.fatal_strike or seen.waiting or not figures or figures.advice:
+    """Whether the application may leak pooled connections, judging by a connection that the trial broke on purpose.
+
+    That is so if it then kept running without success, and neither a hang nor a known error explains that.
+    """
+    connections, figures = trial.recorded.connections, trial.verdict.application
+    if not connections or not connections.fatal_strike or connections.waiting or not figures or figures.advice:
         return False
     return all(attempt.outcome != "ended" for attempt in trial.recorded.attempts)
 
 
 def summarize_application(trials: Sequence[ReportedTrial]) -> ApplicationSummary | None:
-    """Return how the application fared at worst; None without an application."""
+    """Return the outcome, errors and hints of the trial with the longest application outage; None without any."""
     trial = slowest_application(trials)
     if trial is None or (figures := trial.verdict.application) is None:
         return None
@@ -140,6 +150,7 @@ def summarize_application(trials: Sequence[ReportedTrial]) -> ApplicationSummary
 
 
 def _record(run: Run) -> DrillRecord:
+    """Build the audit record of a failover drill: who ran it and when, its RTO and RPO results, and its steps."""
     records = [trial.recorded for trial in run.trials]
     drills = [record.drill for record in records if record.drill]
     ends = [record.ended.t for record in records if record.ended]
@@ -156,6 +167,7 @@ def _record(run: Run) -> DrillRecord:
 
 
 def _steps(run: Run) -> Iterator[tuple[float, str]]:
+    """Yield the monotonic time and a description of each injection and healing of a fault in a run."""
     for record in (trial.recorded for trial in run.trials):
         fault = record.started.fault
         if record.injected is not None and fault != WATCHED:

@@ -29,10 +29,13 @@ class Span:
 
 
 def spans(trial: ReportedTrial) -> tuple[Span, ...]:
-    """Return the trial, and then everything in it. One that never ended is as long as what is known of it."""
+    """Return a trial as tracing spans: first the whole trial, then its fault, failover phases and restore.
+
+    A trial that never ended lasts until the end of its latest span.
+    """
     inside = tuple(_inside(trial))
     recorded, verdict = trial.recorded, trial.verdict
-    end = recorded.ended.t if recorded.ended else max((one.end for one in inside), default=recorded.started.t)
+    end = recorded.ended.t if recorded.ended else max((span.end for span in inside), default=recorded.started.t)
     since = (recorded.injected or 0.0) + verdict.anatomy.since_s
     figures = {
         "writes_away_s": verdict.service.reaction_s,
@@ -58,6 +61,7 @@ def spans(trial: ReportedTrial) -> tuple[Span, ...]:
 
 
 def _inside(trial: ReportedTrial) -> Iterator[Span]:
+    """Yield a trial's child spans for tracing: the fault until its healing, each failover phase, and the restore."""
     recorded, anatomy = trial.recorded, trial.verdict.anatomy
     if recorded.injected is None:
         return
@@ -77,28 +81,28 @@ def _inside(trial: ReportedTrial) -> Iterator[Span]:
 
 
 def trace_events(trial: ReportedTrial) -> dict[str, Any]:
-    """Return the trial's spans, one below the other, and its heartbeat as counters."""
-    whole, *inside = found = spans(trial)
+    """Return a trial in Chrome's Trace Event Format: a row per span, and the test writes and reads as counters."""
+    whole, *inside = all_spans = spans(trial)
 
     def at(t: float) -> float:
         return round((t - whole.begin) * 1e6, 1)
 
     named = [("process_name", 0, whole.name)]
-    named += [("thread_name", row, one.name) for row, one in enumerate(found)]
+    named += [("thread_name", row, span.name) for row, span in enumerate(all_spans)]
     events: list[dict[str, Any]] = [
         {"ph": "M", "name": kind, "pid": 1, "tid": row, "args": {"name": name}} for kind, row, name in named
     ]
     events += [
         {
             "ph": "X",
-            "name": one.name,
+            "name": span.name,
             "pid": 1,
             "tid": row,
-            "ts": at(one.begin),
-            "dur": round((one.end - one.begin) * 1e6, 1),
-            "args": dict(one.attributes),
+            "ts": at(span.begin),
+            "dur": round((span.end - span.begin) * 1e6, 1),
+            "args": dict(span.attributes),
         }
-        for row, one in enumerate([whole, *inside])
+        for row, span in enumerate([whole, *inside])
     ]
     events += [
         {"ph": "i", "name": name, "pid": 1, "tid": 0, "ts": at(t), "s": "p"} for name, t in whole.moments.items()
@@ -125,7 +129,7 @@ OK, FAILED = 1, 2
 
 
 def otlp(run: Run, trial: ReportedTrial) -> dict[str, Any]:
-    """Return the trial's spans; the trial is the parent of the others."""
+    """Return a trial as an OpenTelemetry trace in OTLP JSON; the trial's span is the parent of the others."""
     whole, *inside = spans(trial)
     offset = run.wall_offset_s
     # The same trial has the same identifiers whenever it is exported: imported twice it is there once.
@@ -165,6 +169,7 @@ def otlp(run: Run, trial: ReportedTrial) -> dict[str, Any]:
 
 
 def _identifier(trace: str, number: int) -> str:
+    """Return a reproducible OpenTelemetry span ID for the span with this number in a trace."""
     return hashlib.sha256(f"{trace} {number}".encode()).hexdigest()[:16]
 
 
@@ -223,14 +228,17 @@ METRICS = (
 
 
 def _rate(part: str) -> Callable[[Verdict], float | None]:
+    """Return a getter of the background load's commit rate; ``part`` is "before", "during" or "after" the fault."""
     return lambda one: served.per_second if (served := getattr(one.load, part, None)) else None
 
 
 def _p99(part: str) -> Callable[[Verdict], float | None]:
+    """Return a getter of the background load's p99 latency; ``part`` is "before", "during" or "after" the fault."""
     return lambda one: served.p99_s if (served := getattr(one.load, part, None)) else None
 
 
 def _of_load(outcome: str) -> Callable[[Verdict], float | None]:
+    """Return a getter of how many commits of the background load had this outcome; it gives None without a load."""
     return lambda one: getattr(one.load, outcome, None)
 
 
@@ -268,12 +276,13 @@ class _Trials(Collector):
         self.report = report
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
+        """Yield the Prometheus gauges of a report: whether each run is incomplete, and each figure of every trial."""
         family = GaugeMetricFamily("tuchanka_run_incomplete", "1 if the run is incomplete.", labels=["run"])
         for run in self.report.runs:
             began = run.trials[0].recorded.started.t + run.wall_offset_s if run.trials else None
             family.add_metric([run.name], bool(run.gap), timestamp=began)
         yield family
-        loaded = any(one.load for one in self.report.verdicts)
+        loaded = any(verdict.load for verdict in self.report.verdicts)
         for metric in (*METRICS, *(LOAD_METRICS if loaded else ())):
             family = GaugeMetricFamily(f"tuchanka_trial_{metric.name}", metric.help, labels=LABELS, unit=metric.unit)
             for run in self.report.runs:
@@ -311,9 +320,9 @@ def render_junit(verdicts: Sequence[Verdict], suite: str = "tuchanka", incomplet
             failure = ElementTree.SubElement(case, "failure", message=clean(verdict.problem), type=verdict.result)
             failure.text = clean("\n".join(verdict.problems))
         out = ElementTree.SubElement(case, "system-out")
-        told = [(one.name, one.value, one.remark) for one in details(verdict)]
-        told += [(f"check {one.name}", one.outcome, one.detail or one.promise) for one in verdict.checks]
-        out.text = clean("\n".join(f"{name}: {value}" + (f" ({why})" if why else "") for name, value, why in told))
+        facts = [(entry.name, entry.value, entry.remark) for entry in details(verdict)]
+        facts += [(f"check {entry.name}", entry.outcome, entry.detail or entry.promise) for entry in verdict.checks]
+        out.text = clean("\n".join(f"{name}: {value}" + (f" ({why})" if why else "") for name, value, why in facts))
     ElementTree.indent(root)
     text: bytes = ElementTree.tostring(root, xml_declaration=True, encoding="UTF-8")
     return f"{text.decode()}\n"

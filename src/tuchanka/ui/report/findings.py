@@ -19,12 +19,12 @@ LONGEST = 90
 
 
 def count_lost(verdicts: Iterable[Verdict]) -> list[int | None]:
-    """Return the lost commits of each trial's heartbeat and load; None for those that weren't counted."""
+    """Return the numbers of lost commits of each trial's test writes and background load; None where not counted."""
     return [counts.lost for verdict in verdicts for counts in (verdict.commits, verdict.load) if counts]
 
 
 def describe_found_loss(trials: Sequence[ReportedTrial]) -> str:
-    """Return how many commits are known to be lost, although other trials' loss may be unknown; empty for none."""
+    """Describe the trials' confirmed lost commits, ignoring trials that weren't counted; empty if there are none."""
     lost = sum(filter(None, count_lost(trial.verdict for trial in trials)))
     return describe_loss(lost) if lost else ""
 
@@ -41,7 +41,11 @@ def worst_finding(trials: Sequence[ReportedTrial]) -> str:
 
 
 def _rank(trial: ReportedTrial) -> Iterator[tuple[int, str]]:
-    """Yield each problem of a trial with its rank: harm, an aborted trial, an objective, the service, a gap."""
+    """Yield (rank, text) for each problem of a trial that a headline may name; the lowest rank is the worst.
+
+    The ranks are 1 harm to data, 2 an aborted trial, 3 a missed RTO or RPO, 4 impaired service, 5 a check that was
+    not made.
+    """
     ended = trial.recorded.ended
     if ended and ended.problem and not ended.interrupted:
         yield 2, ended.problem
@@ -66,7 +70,10 @@ def is_consequence(trial: ReportedTrial, check: CheckResult) -> bool:
 
 
 def describe_data(trials: Sequence[ReportedTrial]) -> str:
-    """Return what is known of the application's own data; empty if that is among the problems."""
+    """Return a headline's clause on the ``--keys`` check of the application's rows.
+
+    It is empty if the check did not pass, because the problems then say so, or if several trials made the check.
+    """
     checks = [check for trial in trials for check in trial.verdict.checks if check.name == KEYS]
     if not checks:
         return "application's data not checked"
@@ -111,7 +118,7 @@ def compare_with_database(verdict: Verdict) -> str:
 
 
 def describe_application(verdict: Verdict) -> str:
-    """Return the application's fate as a clause of its own."""
+    """Return a headline's clause on the user's application in a trial, such as "application back after 2.3 s"."""
     outage_s = verdict.application.outage_s if verdict.application else 0.0
     if outage_s is None:
         return f"application {application_outcome(verdict)}"

@@ -44,14 +44,14 @@ class Spread:
 
 
 def spread(values: Sequence[float]) -> Spread | None:
-    """Return the sample in short; None where it is empty."""
+    """Return the median, quartiles, range and confidence interval of outages in seconds; None without values."""
     if not values:
         return None
     low, high = _quartiles(values)
     return Spread(
         count=len(values),
-        away=sum(1 for one in values if one > 0),
-        never=sum(1 for one in values if math.isinf(one)),
+        away=sum(1 for value in values if value > 0),
+        never=sum(1 for value in values if math.isinf(value)),
         median=median(values),
         low=low,
         high=high,
@@ -62,7 +62,7 @@ def spread(values: Sequence[float]) -> Spread | None:
 
 
 def may_still_be(trials: int) -> float:
-    """Return the share that something may still have although none of so many trials showed it, with 95 %.
+    """Return the 95 % upper confidence bound on the probability of an event that none of ``trials`` trials showed.
 
     A share p is missed by all of them with the probability (1 - p)^trials; this is the p where that is 5 %. Source:
     the exact form of the "rule of three", Clopper and Pearson's upper bound for nothing seen.
@@ -96,14 +96,14 @@ def _medians(values: Sequence[float], seed: int) -> list[float]:
 
 @cache
 def _in_the_middle(size: int, seed: int) -> tuple[tuple[int, int], ...]:
-    """Draw the samples once for each size, and return the places of the two values in the middle of each."""
+    """Draw bootstrap resamples of ``size`` sorted values; return the two indexes that give each resample's median."""
     chance = random.Random(seed)  # noqa: S311 - draws a sample, keeps no secret
     drawn = (sorted(chance.choices(range(size), k=size)) for _ in range(RESAMPLES))
-    return tuple((one[(size - 1) // 2], one[size // 2]) for one in drawn)
+    return tuple((indexes[(size - 1) // 2], indexes[size // 2]) for indexes in drawn)
 
 
 def _middle(found: list[float]) -> Interval:
-    """Return the bounds of the LEVEL in the middle."""
+    """Return the bounds of the central 95 % (``LEVEL``) of bootstrap estimates: their confidence interval."""
     ordered = sorted(found)
     outside = math.floor(len(ordered) * (1 - LEVEL) / 2)
     return ordered[outside], ordered[-1 - outside]
@@ -132,7 +132,7 @@ class Key:
 
     @property
     def target(self) -> str:
-        """The role that was hit, and in which run, where each is on its own."""
+        """The label of the fault's target: its role, followed by the run's name if runs are compared."""
         return f"{self.role}, {self.run}" if self.run else self.role
 
 
@@ -162,36 +162,40 @@ class Group:
 
     @property
     def predicted_s(self) -> float | None:
-        """The reaction that was predicted."""
+        """The predicted write outage of this group of trials, in seconds; None without a prediction."""
         return self.anatomy.whole.predicted_s
 
 
 def figures_elsewhere(report: Report, group: Group) -> list[OtherFigure | None]:
-    """Return each other system's figure for this kind of trial."""
-    return [one.of(group.key.cluster, group.key.fault, group.key.role) for one in report.other_systems]
+    """Return each other HA system's outage for this group's cluster, fault and role; None where it has no figure."""
+    return [system.of(group.key.cluster, group.key.fault, group.key.role) for system in report.other_systems]
 
 
 def groups_of(report: Report) -> tuple[Group, ...]:
-    """Return the groups of a report, ordered by cluster, fault, role and run."""
+    """Return a report's trials grouped by cluster, fault and target role; in a comparison, run after run."""
     return tuple(group for run in pools(report) for group in run)
 
 
 def pools(report: Report) -> tuple[tuple[Group, ...], ...]:
-    """Return the groups: of all runs together, or of each run in a comparison."""
+    """Group the trials by cluster, fault and target role: a tuple of groups per compared run, or one for all runs."""
     if report.compare:
         return tuple(_grouped(run.trials, run.name) for run in report.runs)
     return (_grouped(report.trials, ""),)
 
 
 def _grouped(trials: Sequence[ReportedTrial], run: str) -> tuple[Group, ...]:
-    found: dict[Key, list[ReportedTrial]] = {}
+    """Group trials by cluster, fault and target role, in that order; ``run`` becomes a part of each group's key."""
+    by_key: dict[Key, list[ReportedTrial]] = {}
     for trial in trials:
-        one = trial.verdict
-        found.setdefault(Key(one.subject.cluster, one.subject.fault, one.subject.target_role, run), []).append(trial)
-    return tuple(_group(key, found[key]) for key in sorted(found))
+        verdict = trial.verdict
+        by_key.setdefault(
+            Key(verdict.subject.cluster, verdict.subject.fault, verdict.subject.target_role, run), []
+        ).append(trial)
+    return tuple(_group(key, by_key[key]) for key in sorted(by_key))
 
 
 def _group(key: Key, trials: list[ReportedTrial]) -> Group:
+    """Aggregate the outages, lost commits and failover phases of trials with the same cluster, fault and role."""
     verdicts = [trial.verdict for trial in trials]
     lost = [one.commits.lost for one in verdicts]
     known = [one for one in lost if one is not None]

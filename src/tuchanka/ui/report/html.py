@@ -70,7 +70,7 @@ _SECONDS = re.compile(r"(?<![\w.-])(\d+(?:\.\d+)? s|(?<=application )never)\b")
 
 
 def _with_figure(headline: str) -> Markup:
-    """Return a headline whose last time is large, or the time of two primaries; no line breaks before a unit."""
+    """Return a headline as HTML with one duration emphasized: that of two primaries if it leads, else the last."""
     pieces = [re.sub(r"application $", "application\N{NO-BREAK SPACE}", piece) for piece in _SECONDS.split(headline)]
     large = 1 if pieces[0].lower().endswith("two primaries for ") else len(pieces) - 2
     return Markup().join(
@@ -158,13 +158,14 @@ def render_html(report: Report) -> str:
 
 
 def _measured(report: Report) -> str:
-    seen = measured(report)
+    """Render the HTML report of ``tuchanka measure``, which opens with the chart of its worst trial."""
+    measurement = measured(report)
     longest = max((trial for trial in report.trials if any(_harm(trial))), key=_harm, default=None)
     return _render_page(
         "measured.html.j2",
         report=report,
-        headline=seen.headline,
-        seen=seen,
+        headline=measurement.headline,
+        seen=measurement,
         longest=longest,
         chart=longest and outage_chart(longest.recorded, longest.verdict),
         head=HEAD,
@@ -181,15 +182,18 @@ def _render_page(template: str, **values: object) -> str:
 
 
 def _harm(trial: ReportedTrial) -> tuple[float, float, int]:
-    """Return what ranks the trials of a measurement: the time with two primaries, the outage, the loss."""
+    """Return a sort key for how bad a trial was: seconds with two primaries, outage in seconds, lost commits."""
     verdict = trial.verdict
     outage_s = math.inf if verdict.recovery.outage_s is None else verdict.recovery.outage_s
     return verdict.safety.dual_primary_s or 0.0, outage_s, verdict.commits.lost or 0
 
 
 def _labelled(table: re.Match[str]) -> str:
-    """Return a table whose cells say under which heading they are: on a narrow page they stand below each other."""
-    names = [_TAG.sub("", one.partition("<small>")[0]).strip() for one in _HEADING.findall(table[1])]
+    """Give each cell of an HTML table its column's heading as ``data-label``, for the layout of narrow screens.
+
+    ``table`` is a match whose groups are the table's head and its body.
+    """
+    names = [_TAG.sub("", heading.partition("<small>")[0]).strip() for heading in _HEADING.findall(table[1])]
 
     def row(cells: re.Match[str]) -> str:
         headings = iter(names)
@@ -218,7 +222,7 @@ def _summarize_comparison(report: Report) -> str:
 
 
 def _summarize_trials(report: Report) -> str:
-    """Return the worst finding, the write outage, the application's fate, and the loss."""
+    """Return a report's headline: the worst problem, the write outage, the application's outage, lost commits."""
     verdicts = report.verdicts
     if not verdicts:
         return "no trial was recorded"
@@ -255,10 +259,11 @@ def _describe_longest_outage(verdicts: Sequence[Verdict]) -> str:
 
 
 def _cluster(report: Report, name: str, groups: list[Group]) -> _Cluster:
+    """Build the template's data for the cluster ``name``: the table and charts of its trials, and its diagram."""
     return _Cluster(
         name=clean(name),
         rows=group_rows(groups),
-        distributions=distribution_chart(groups, {one.key: _named_figures(report, one) for one in groups}),
+        distributions=distribution_chart(groups, {group.key: _named_figures(report, group) for group in groups}),
         anatomy=phases.median_bars(groups),
         offs=phases.offs(groups),
         points=phases.median_points(groups),
@@ -272,8 +277,12 @@ def _roles(groups: tuple[Group, ...]) -> list[str]:
 
 
 def _glance(role: str, groups: list[Group]) -> tuple[str, list[str], list[tuple[str, list[Group | None]]]]:
-    """Return the table of a role: faults down, clusters (and runs) across."""
-    cells = {(one.key.fault, _column(one)): one for one in groups}
+    """Return the overview table for one target role: its title, column headings, and a row per fault.
+
+    A row is the fault and its group of trials in each column (a cluster, or a cluster and run); None where there is
+    none.
+    """
+    cells = {(group.key.fault, _column(group)): group for group in groups}
     columns = list(dict.fromkeys(map(_column, groups)))
     rows = [
         (fault, [cells.get((fault, column)) for column in columns]) for fault in sorted({key[0] for key in cells})
@@ -286,13 +295,13 @@ def _column(one: Group) -> str:
 
 
 def _named_figures(report: Report, group: Group) -> list[tuple[str, OtherFigure]]:
-    """Return the other systems that have a figure for this kind of trial, each with it."""
+    """Return the name and the outage of each other HA system that has a figure for this group's fault."""
     others = zip(report.other_systems, figures_elsewhere(report, group), strict=True)
     return [(system.name, figure) for system, figure in others if figure]
 
 
 def _picture(report: Report, name: str) -> Markup | None:
-    """Return the cluster as planned, from the first topology that has it."""
+    """Return the inline SVG diagram of the cluster ``name``, from the first run whose topology has it; else None."""
     for run in report.runs:
         for cluster in run.topology.clusters if run.topology else ():
             if cluster.name == name and run.topology:
@@ -303,10 +312,12 @@ def _picture(report: Report, name: str) -> Markup | None:
 
 
 def _by_run(report: Report) -> list[tuple[str, list[Difference]]]:
-    return [(name, list(own)) for name, own in groupby(differences(report), key=lambda one: one.key.run)]
+    """Return each later run's name with its differences from the first run of a comparison."""
+    return [(name, list(of_run)) for name, of_run in groupby(differences(report), key=lambda one: one.key.run)]
 
 
 def _shown(report: Report, trial: ReportedTrial) -> _Shown:
+    """Build the template's data for one trial; in a very large report, a passed trial gets fewer charts."""
     verdict = trial.verdict
     whole = not verdict.recovered or len(report.verdicts) <= SHORT
     return _Shown(
@@ -318,7 +329,7 @@ def _shown(report: Report, trial: ReportedTrial) -> _Shown:
         bars=phases.bars(verdict) if whole else None,
         rows=phases.rows(verdict),
         points=phases.points(verdict),
-        fenced=[(one.well, fencing_line(one)) for one in verdict.fencing],
+        fenced=[(fencing.well, fencing_line(fencing)) for fencing in verdict.fencing],
         figures=details(verdict),
         evidence=list(_evidence(report, trial)),
         story=story(trial),
@@ -327,7 +338,7 @@ def _shown(report: Report, trial: ReportedTrial) -> _Shown:
 
 
 def _evidence(report: Report, trial: ReportedTrial) -> Iterator[tuple[str, str]]:
-    """Return name and link of each file that was kept, as seen from the page."""
+    """Yield the name and the relative URL of each evidence file, such as a log, that was saved from a trial."""
     if not trial.evidence:
         return
     above = os.path.commonpath([path.parent for path in trial.evidence])

@@ -84,8 +84,14 @@ def render_markdown(report: Report) -> str:
             ]
             for one in differences(report)
         ]
-        told = [line for one in helper_gains(report) for line in (escape_text(str(one)), "")]
-        parts += ["", f"## Compared with {escape_text(report.runs[0].name)}", "", *told, *format_table(head, rows)]
+        helper_lines = [line for one in helper_gains(report) for line in (escape_text(str(one)), "")]
+        parts += [
+            "",
+            f"## Compared with {escape_text(report.runs[0].name)}",
+            "",
+            *helper_lines,
+            *format_table(head, rows),
+        ]
     fenced = fencing_rows(groups)
     if fenced:
         head = ("cluster", "fault", "target", "fenced by", "times", "took, median", "longest", "failed")
@@ -114,25 +120,26 @@ def render_markdown(report: Report) -> str:
 
 
 def _measured(report: Report) -> str:
-    seen = measured(report)
+    """Render the Markdown summary of ``tuchanka measure``: headline, outages, commit counts and problems."""
+    measurement = measured(report)
     parts = [
-        f"# {escape_text(seen.headline)}",
+        f"# {escape_text(measurement.headline)}",
         "",
         *(f"{escape_text(note)}\n" for note in notes(report)),
         *_ground(report),
         "",
     ]
-    if seen.aways:
-        parts += [*format_table(OUTAGES, ([*map(escape_text, one.cells)] for one in seen.aways)), ""]
-    if seen.commits:
-        parts += ["Commits: " + ", ".join(f"{value} {name}" for name, value in seen.commits)]
-    if seen.problems:
-        parts += ["", "## Problems", "", *(f"- {escape_text(one)}" for one in seen.problems)]
+    if measurement.aways:
+        parts += [*format_table(OUTAGES, ([*map(escape_text, entry.cells)] for entry in measurement.aways)), ""]
+    if measurement.commits:
+        parts += ["Commits: " + ", ".join(f"{value} {name}" for name, value in measurement.commits)]
+    if measurement.problems:
+        parts += ["", "## Problems", "", *(f"- {escape_text(entry)}" for entry in measurement.problems)]
     return "\n".join([*parts, *_drill(report)]) + "\n"
 
 
 def _drill(report: Report) -> list[str]:
-    """Return the sections on the application and on the objectives."""
+    """Return the Markdown lines on the user's application, and on each drill's RTO and RPO results and steps."""
     parts = []
     if application := summarize_application(report.trials):
         parts += [
@@ -153,10 +160,12 @@ def _drill(report: Report) -> list[str]:
 
 
 def _ground(report: Report) -> list[str]:
+    """Return a Markdown list item for each run, with its environment: start time, timing profile, host, versions."""
     return [f"- {escape_text(' · '.join(ground(run)))}" for run in report.runs if ground(run)]
 
 
 def _row(one: GroupRow) -> list[str]:
+    """Return the Markdown cells of a group of trials in the summary table; a result that isn't good is bold."""
     return [
         *map(escape_text, (one.cluster, one.fault, one.target)),
         *(one.trials, one.away, one.interval, one.middle, one.worst, one.predicted, one.reads_away, one.lost_of),

@@ -62,9 +62,9 @@ class Measured:
 
 
 def is_measured(report: Report) -> bool:
-    """Return whether the report has only runs that measured by a connection string, and compares nothing."""
-    own = not report.compare and not report.other_systems
-    return own and bool(report.trials) and all(run.started and not run.started.provider for run in report.runs)
+    """Whether all runs of the report used only a connection string, as ``measure`` does, and nothing is compared."""
+    is_alone = not report.compare and not report.other_systems
+    return is_alone and bool(report.trials) and all(run.started and not run.started.provider for run in report.runs)
 
 
 def measured(report: Report) -> Measured:
@@ -101,7 +101,10 @@ def _list_problems(report: Report) -> Iterator[str]:
 
 
 def _headline(report: Report, aways: Sequence[Away], loss: str) -> str:
-    """Return the outcome in one sentence, which begins with the verdict of ``try`` and the worst finding."""
+    """Return the one-sentence result of a measurement, from its outages (``aways``) and a clause on lost commits.
+
+    The worst problem comes first; for a simulated failover of ``tuchanka try``, PASS or FAIL precedes it.
+    """
     lengths = [away.length_s for away in aways if away.length_s is not None]
     summary = f"{len(aways) or 'no'} outage{'' if len(aways) == 1 else 's'}"
     if len(lengths) == 1 and len(aways) == 1:
@@ -144,6 +147,7 @@ def _aways(run: Run) -> Iterator[Away]:
 
 
 def _outage_row(run: Run, trial: ReportedTrial, outage: Outage, loss: Loss | None, chart: Markup | None) -> Away:
+    """Return the report's table row for a write outage; ``loss`` has the commits lost in it, None if not counted."""
     writes, subject = service_beats(trial.recorded), trial.verdict.subject
     length = None if outage.over is None else outage.over - outage.began
     refused = waits(writes, (outage,)).refused_s
@@ -163,6 +167,7 @@ def _outage_row(run: Run, trial: ReportedTrial, outage: Outage, loss: Loss | Non
 
 
 def _loss_row(run: Run, trial: ReportedTrial, loss: Loss) -> Away:
+    """Return a row of the report's outage table for commits that were lost although no write failed."""
     target = clean(trial.verdict.subject.target)
     cells = (utc(run, loss.t), "no write failed", NONE, NONE, NONE, count(loss.commits), "0", target)
     return Away(cells, 0.0, timeline(trial.recorded, trial.verdict), is_outage=False)

@@ -141,7 +141,11 @@ def run_of(
     first: int | None = None,
     note: Note = str,
 ) -> Run:
-    """Split a run's events into trials and judge each; the trials are renumbered from ``first``, if given."""
+    """Split a run's events into trials and judge each; the trials are renumbered from ``first``, if given.
+
+    ``folder`` has the run's evidence and topology, ``rules`` classify journal lines, and ``note`` gets progress
+    messages.
+    """
     history = tuple(events)
     trials = []
     note(f"sorting {len(history)} events into trials")
@@ -172,7 +176,7 @@ def run_of(
 
 
 def _describe_gap(events: Sequence[Event], trials: Sequence[TrialRecord]) -> str:
-    """Return how far a run came that did not do all it was to do, or whose history is cut; else an empty string."""
+    """Describe how far an incomplete run got, such as "3 of 5 trials"; return "" for a complete run."""
     done = sum(trial.is_complete for trial in trials)
     if has_completed(events) and done == len(trials):
         return ""

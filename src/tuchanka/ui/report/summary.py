@@ -30,7 +30,7 @@ def summarise(verdicts: Sequence[Verdict]) -> dict[str, Any]:
 
 
 def _trial(verdict: Verdict) -> dict[str, Any]:
-    """Return the figures of a trial, without their groups: the keys of a trial are a contract with other programs."""
+    """Return a trial's entry of ``summary.json``, mostly as flat keys; other programs rely on these keys."""
     anatomy, application = verdict.anatomy, verdict.application
     return {
         **asdict(verdict.subject),
@@ -54,7 +54,7 @@ def _trial(verdict: Verdict) -> dict[str, Any]:
         "phases": anatomy.seconds,
         "phases_at": anatomy.at,
         "points": anatomy.points,
-        "fencing": [asdict(one) | {"seconds": one.seconds} for one in verdict.fencing],
+        "fencing": [asdict(fencing) | {"seconds": fencing.seconds} for fencing in verdict.fencing],
         "checks": [asdict(check) for check in verdict.checks],
         "problems": list(verdict.problems),
         "problem": verdict.problem,
@@ -67,10 +67,14 @@ def totals(verdicts: Sequence[Verdict]) -> dict[str, Any]:
     ``lost`` is None where one trial's loss is unknown, and ``dual_primary_s`` where one trial's nodes were never
     asked: a sum over the others would look like an answer.
     """
-    reactions = [one.service.reaction_s for one in verdicts if one.service.reaction_s is not None]
-    read_reactions = [one.service.read_reaction_s for one in verdicts if one.service.read_reaction_s is not None]
-    redundancies = [one.restoration.redundancy_s for one in verdicts if one.restoration.redundancy_s is not None]
-    recovered = sum(1 for one in verdicts if one.recovered)
+    reactions = [verdict.service.reaction_s for verdict in verdicts if verdict.service.reaction_s is not None]
+    read_reactions = [
+        verdict.service.read_reaction_s for verdict in verdicts if verdict.service.read_reaction_s is not None
+    ]
+    redundancies = [
+        verdict.restoration.redundancy_s for verdict in verdicts if verdict.restoration.redundancy_s is not None
+    ]
+    recovered = sum(1 for verdict in verdicts if verdict.recovered)
     return {
         "trials": len(verdicts),
         "recovered": recovered,
@@ -79,42 +83,42 @@ def totals(verdicts: Sequence[Verdict]) -> dict[str, Any]:
         "reaction_max_s": max(reactions, default=None),
         "read_reaction_median_s": median(read_reactions) if read_reactions else None,
         "read_reaction_max_s": max(read_reactions, default=None),
-        "acknowledged": sum(one.commits.acknowledged for one in verdicts),
-        "lost": _all_or_none([one.commits.lost for one in verdicts], sum),
-        "outage_max_s": _all_or_none([one.recovery.outage_s for one in verdicts], max),
-        "lost_max_s": _all_or_none([one.recovery.lost_s for one in verdicts], max),
-        "warned": sum(one.commits.warned for one in verdicts),
-        "indeterminate": sum(one.commits.indeterminate for one in verdicts),
-        "refused": sum(one.commits.refused for one in verdicts),
-        "load": load_totals([one.load for one in verdicts if one.load]),
-        "dual_primary_s": _all_or_none([one.safety.dual_primary_s for one in verdicts], max),
-        "recorder_late": sum(one.recording.recorder_late for one in verdicts),
+        "acknowledged": sum(verdict.commits.acknowledged for verdict in verdicts),
+        "lost": _all_or_none([verdict.commits.lost for verdict in verdicts], sum),
+        "outage_max_s": _all_or_none([verdict.recovery.outage_s for verdict in verdicts], max),
+        "lost_max_s": _all_or_none([verdict.recovery.lost_s for verdict in verdicts], max),
+        "warned": sum(verdict.commits.warned for verdict in verdicts),
+        "indeterminate": sum(verdict.commits.indeterminate for verdict in verdicts),
+        "refused": sum(verdict.commits.refused for verdict in verdicts),
+        "load": load_totals([verdict.load for verdict in verdicts if verdict.load]),
+        "dual_primary_s": _all_or_none([verdict.safety.dual_primary_s for verdict in verdicts], max),
+        "recorder_late": sum(verdict.recording.recorder_late for verdict in verdicts),
         "checks": _checks(verdicts),
         "margin_min_s": min(
-            (one.safety.margin_s for one in verdicts if one.safety.margin_s is not None), default=None
+            (verdict.safety.margin_s for verdict in verdicts if verdict.safety.margin_s is not None), default=None
         ),
-        "vip_shared_s": _all_or_none([one.safety.vip_shared_s for one in verdicts], max),
+        "vip_shared_s": _all_or_none([verdict.safety.vip_shared_s for verdict in verdicts], max),
         "redundancy_median_s": median(redundancies) if redundancies else None,
     }
 
 
 def load_totals(loads: Sequence[LoadFigures]) -> dict[str, Any] | None:
-    """Return what became of the load's commits in all trials; None where none had a load."""
+    """Return the background load's commits in all trials, summed by outcome; None if no trial had a load."""
     if not loads:
         return None
     return {
-        "acknowledged": sum(one.acknowledged for one in loads),
-        "lost": _all_or_none([one.lost for one in loads], sum),
-        "warned": sum(one.warned for one in loads),
-        "indeterminate": sum(one.indeterminate for one in loads),
-        "refused": sum(one.refused for one in loads),
+        "acknowledged": sum(load.acknowledged for load in loads),
+        "lost": _all_or_none([load.lost for load in loads], sum),
+        "warned": sum(load.warned for load in loads),
+        "indeterminate": sum(load.indeterminate for load in loads),
+        "refused": sum(load.refused for load in loads),
     }
 
 
 def _checks(verdicts: Sequence[Verdict]) -> dict[str, int]:
     """Count the checks by their outcomes."""
     return {
-        outcome: sum(1 for one in verdicts for check in one.checks if check.outcome == outcome)
+        outcome: sum(1 for verdict in verdicts for check in verdict.checks if check.outcome == outcome)
         for outcome in OUTCOMES
     }
 
@@ -137,18 +141,18 @@ def _rounded(value: Any) -> Any:
 
 
 def summary(report: Report) -> dict[str, Any]:
-    """Return the summary, ready for JSON: the trials and totals, and what many trials show together."""
-    told: dict[str, Any] = {"result": report.result, "incomplete": report.incomplete} | summarise(report.verdicts)
-    for values, trial in zip(told["trials"], report.trials, strict=True):
+    """Return the content of ``summary.json``: result, trials, totals, drills, groups, and any comparison of runs."""
+    content: dict[str, Any] = {"result": report.result, "incomplete": report.incomplete} | summarise(report.verdicts)
+    for values, trial in zip(content["trials"], report.trials, strict=True):
         if trial.run:
             values |= {"run": trial.run, "trial_of_run": trial.own}
     drills = dict.fromkeys((trial.recorded.drill, run.wall_offset_s) for run in report.runs for trial in run.trials)
-    told["drills"] = [_drill(drill, offset_s) for drill, offset_s in drills if drill]
-    told["groups"] = [_group(group) for group in groups_of(report)]
+    content["drills"] = [_drill(drill, offset_s) for drill, offset_s in drills if drill]
+    content["groups"] = [_group(group) for group in groups_of(report)]
     if report.compare:
-        told["helpers"] = [asdict(one) for one in helper_gains(report)]
-        told["differences"] = [_difference(one) for one in differences(report)]
-    return told
+        content["helpers"] = [asdict(entry) for entry in helper_gains(report)]
+        content["differences"] = [_difference(entry) for entry in differences(report)]
+    return content
 
 
 def _drill(drill: DrillStarted, wall_offset_s: float) -> dict[str, Any]:
@@ -158,7 +162,7 @@ def _drill(drill: DrillStarted, wall_offset_s: float) -> dict[str, Any]:
 
 
 def _group(group: Group) -> dict[str, Any]:
-    """Return a group for ``summary.json``; infinity, which JSON doesn't have, is "never"."""
+    """Return the ``summary.json`` entry of trials with the same cluster, fault and role; infinity becomes "never"."""
     return {
         "cluster": group.key.cluster,
         "fault": group.key.fault,
@@ -175,7 +179,7 @@ def _group(group: Group) -> dict[str, Any]:
 
 
 def _difference(one: Difference) -> dict[str, Any]:
-    """Return a difference for ``summary.json``."""
+    """Return the ``summary.json`` entry that compares the write outages of one group of trials in two runs."""
     return {
         "cluster": one.key.cluster,
         "fault": one.key.fault,

@@ -52,11 +52,12 @@ class GroupRow:
 
 
 def group_rows(groups: Iterable[Group]) -> list[GroupRow]:
-    """Return a row for each kind of trial."""
-    return [_group_row(one) for one in groups]
+    """Return a formatted table row for each group of trials with the same cluster, fault and target role."""
+    return [_group_row(group) for group in groups]
 
 
 def _group_row(one: Group) -> GroupRow:
+    """Format a group of trials as table cells; ``away`` and ``reads_away`` are the median write and read outages."""
     writes = one.write_spread
     return GroupRow(
         cluster=clean(one.key.cluster),
@@ -99,26 +100,33 @@ class LoadRow:
 
 
 def loads_of_trials(verdicts: Iterable[Verdict]) -> list[LoadRow]:
-    """Return a row for each trial that had a load."""
-    return [_load_row(f"{one.subject.trial}: {title(one)}", [one.load]) for one in verdicts if one.load]
+    """Return a table row of throughput, latency and commit counts for each trial that had a background load."""
+    return [
+        _load_row(f"{verdict.subject.trial}: {title(verdict)}", [verdict.load])
+        for verdict in verdicts
+        if verdict.load
+    ]
 
 
 def loads_of_groups(groups: Iterable[Group]) -> list[LoadRow]:
-    """Return a row for each kind of trial that had a load."""
-    found = []
+    """Return a table row of throughput, latency and commit counts for each group of trials with a background load."""
+    rows = []
     for group in groups:
         loads = [trial.verdict.load for trial in group.trials if trial.verdict.load]
         names = (group.key.cluster, group.key.fault, group.key.role, group.key.run)
         if loads:
-            found.append(_load_row(clean(", ".join(filter(None, names))), loads))
-    return found
+            rows.append(_load_row(clean(", ".join(filter(None, names))), loads))
+    return rows
 
 
 HABITS_HEAD = ("habit", "rounds", "invariant")
 
 
 def list_habit_rows(verdicts: Iterable[Verdict]) -> list[LoadRow]:
-    """Return a row for each habit of the load; ``safe`` means that no trial violated or failed to check it."""
+    """Return a row for each workload pattern (habit) of the background load: its rounds, and its invariant's results.
+
+    A row is ``safe`` if no trial violated the invariant or failed to check it.
+    """
     trials: dict[str, list[tuple[int, HabitResult]]] = {}
     for verdict in verdicts:
         for result in verdict.habits:
@@ -140,28 +148,29 @@ def list_habit_rows(verdicts: Iterable[Verdict]) -> list[LoadRow]:
 
 
 def _load_row(name: str, loads: Sequence[LoadFigures]) -> LoadRow:
-    parts = ([one.before for one in loads], [one.during for one in loads], [one.after for one in loads])
-    lost = [one.lost for one in loads]
+    """Return the row ``name`` for some trials' background loads: median performance by period, and commit totals."""
+    parts = ([load.before for load in loads], [load.during for load in loads], [load.after for load in loads])
+    lost = [load.lost for load in loads]
     total = None if None in lost else sum(filter(None, lost))
     cells = (
-        *(_typical([one for one in part if one]) for part in parts),
-        count(sum(one.acknowledged for one in loads)),
+        *(_typical([load for load in part if load]) for part in parts),
+        count(sum(load.acknowledged for load in loads)),
         count(total),
-        count(sum(one.indeterminate for one in loads)),
+        count(sum(load.indeterminate for load in loads)),
     )
     return LoadRow(name, cells, total == 0)
 
 
 def _typical(parts: Sequence[Served]) -> str:
-    """Return the medians over trials: ``200/s, 12 ms``."""
+    """Format the median throughput and p99 latency of several trials' background loads: ``200/s, 12 ms``."""
     if not parts:
         return NONE
-    waits = [one.p99_s for one in parts if one.p99_s is not None]
-    return load_in_short(Served(median(one.per_second for one in parts), median(waits) if waits else None))
+    waits = [part.p99_s for part in parts if part.p99_s is not None]
+    return load_in_short(Served(median(part.per_second for part in parts), median(waits) if waits else None))
 
 
 def load_in_short(part: Served | None) -> str:
-    """Return what clients got in a few signs."""
+    """Format the background load's throughput and p99 latency as a table cell, such as ``200/s, 12 ms``."""
     if part is None:
         return NONE
     rate = f"{part.per_second:.0f}/s"
@@ -201,7 +210,7 @@ def fencing_rows(groups: Iterable[Group]) -> list[FencingRow]:
 
 
 def fenced_as(one: Fencing) -> str:
-    """Return in which way a node was fenced."""
+    """Return a fencing's category for the report's table: by the node's own watchdog, by its device, or unknown."""
     if one.how == SELF:
         return SELF
     return DEVICE if one.how else UNTOLD
@@ -243,17 +252,20 @@ class Tally:
 
 
 def tally(verdicts: Sequence[Verdict]) -> list[Tally]:
-    """Return every check, in the order in which they were first made."""
-    names = dict.fromkeys(check.name for one in verdicts for check in one.checks)
+    """Return for each check how many trials passed it, and which violated or skipped it, in order of first use."""
+    names = dict.fromkeys(check.name for verdict in verdicts for check in verdict.checks)
     return [_tally(name, verdicts) for name in names]
 
 
 def _tally(name: str, verdicts: Sequence[Verdict]) -> Tally:
-    own = [(one.subject.trial, check) for one in verdicts for check in one.checks if check.name == name]
+    """Count the trials that passed the check ``name``, and list those that violated it or could not make it."""
+    results = [
+        (verdict.subject.trial, check) for verdict in verdicts for check in verdict.checks if check.name == name
+    ]
     return Tally(
         name=name,
-        promises=tuple(dict.fromkeys(check.promise for _, check in own)),
-        kept=sum(1 for _, check in own if check.outcome == "kept"),
-        violated=tuple(number for number, check in own if check.outcome == "violated"),
-        unchecked=tuple(number for number, check in own if check.outcome == "not checked"),
+        promises=tuple(dict.fromkeys(check.promise for _, check in results)),
+        kept=sum(1 for _, check in results if check.outcome == "kept"),
+        violated=tuple(number for number, check in results if check.outcome == "violated"),
+        unchecked=tuple(number for number, check in results if check.outcome == "not checked"),
     )

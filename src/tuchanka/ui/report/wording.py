@@ -26,7 +26,7 @@ class Figure:
 
 
 def seconds(value: float | None) -> str:
-    """Return seconds with their unit: two digits below 1 s, one up to 100 s, none above."""
+    """Format seconds with 2 decimals below 1 s, 1 below 100 s, else 0; None is a dash, and infinity "never"."""
     if value is None:
         return NONE
     if math.isinf(value):
@@ -42,27 +42,27 @@ def latency(value: float) -> str:
 
 
 def signed(value: float) -> str:
-    """Return a difference in seconds, with its sign; none where it is too small to be seen."""
+    """Format a difference in seconds with its sign; below 0.05 s it is "0.0 s", without a sign."""
     if abs(value) < 0.05:
         return "0.0 s"
     return f"{value:+.1f} s".replace("-", "\N{MINUS SIGN}")
 
 
 def ratio(value: float | None) -> str:
-    """Return how many times as long something is: two digits, none after the point from ten times on."""
+    """Format a ratio with a multiplication sign: one decimal below 10, none above; a dash for None."""
     if value is None:
         return NONE
     return f"\N{MULTIPLICATION SIGN} {value:.1f}" if value < 10 else f"\N{MULTIPLICATION SIGN} {value:.0f}"
 
 
 def between(first: float, last: float) -> str:
-    """Return a time, or from when to when: seconds from the fault."""
+    """Format a span of seconds relative to the fault as "+1.0 to +2.5 s", or as "at +1.0 s" if both ends agree."""
     begin, end = f"{first:+.1f}", f"{last:+.1f}"
     return (f"at {begin} s" if begin == end else f"{begin} to {end} s").replace("-", "\N{MINUS SIGN}")
 
 
 def never(value: float | None) -> str:
-    """Return how long a harm lasted; never, where it didn't happen."""
+    """Format how many seconds an unwanted state lasted, such as two primaries; 0 is "never", and None a dash."""
     return "never" if value == 0 else seconds(value)
 
 
@@ -72,12 +72,12 @@ def count(value: int | None) -> str:
 
 
 def reaction(value: float) -> str:
-    """Return a reaction: 0 is none at all, infinity one that never ended."""
+    """Format an outage's length in seconds; 0 is "no outage", and infinity "never back"."""
     return "no outage" if value == 0 else "never back" if math.isinf(value) else seconds(value)
 
 
 def away(found: Spread | None) -> str:
-    """Return a sample's median, and of how many trials it is where not all of them had an outage."""
+    """Format the median of a sample of outages, adding "(outage in 2 of 5)" if only some trials had one."""
     if found is None:
         return NONE
     mixed = f" (outage in {found.away} of {found.count})" if 0 < found.away < found.count else ""
@@ -85,7 +85,7 @@ def away(found: Spread | None) -> str:
 
 
 def interval(found: Spread | None) -> str:
-    """Return the interval of the median, or why there is none."""
+    """Format the 95 % confidence interval of a sample's median outage; a dash if there was no outage."""
     if found is None or found.worst == 0:
         return NONE
     if found.interval is None:
@@ -94,7 +94,7 @@ def interval(found: Spread | None) -> str:
 
 
 def middle(found: Spread | None) -> str:
-    """Return the spread: the middle half, of fewer than four values the least and the worst."""
+    """Format the interquartile range of a sample of outages, or below four values its full range; a dash if none."""
     if found is None or found.worst == 0:
         return NONE
     return _range(found.low, found.high) if found.count >= 4 else _range(found.least, found.worst)
@@ -137,7 +137,7 @@ _CONTROL = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f\ud800-\udfff\ufffe\uffff
 
 
 def clean(text: str) -> str:
-    """Return ``text`` without characters that no document may hold."""
+    """Replace the characters that XML and HTML forbid, such as control characters, with U+FFFD."""
     return _CONTROL.sub("�", text)
 
 
@@ -165,7 +165,7 @@ def utc(run: Run, t: float, *, with_date: bool = False) -> str:
 
 
 def ground(run: Run) -> list[str]:
-    """Return what a run was measured on and with, in short."""
+    """List a run's environment for the report's header: name, start, timing profile, provider, host and versions."""
     started = run.started
     if started is None:
         return []
@@ -175,16 +175,18 @@ def ground(run: Run) -> list[str]:
     # They are unknown for a server that was measured by its connection string alone.
     deployment = [f"timing profile {started.profile}", f"machines by {started.provider}"] if started.provider else []
     facts = [run.name, run.began, *deployment, host]
-    return [clean(one) for one in facts if one] + [clean(f"{name} {is_}") for name, is_ in started.versions.items()]
+    return [clean(fact) for fact in facts if fact] + [
+        clean(f"{name} {version}") for name, version in started.versions.items()
+    ]
 
 
 def again(run: Run) -> str:
-    """Return the command that measures the same again, as it was recorded, or as far as the trials tell."""
+    """Return the command line that repeats a run: as recorded, or rebuilt from its trials' clusters and faults."""
     if run.started and run.started.command:
         return clean(run.started.command)
     verdicts = [trial.verdict for trial in run.trials]
-    parts = ["tuchanka", "test", *dict.fromkeys(one.subject.cluster for one in verdicts)]
-    for fault in dict.fromkeys(one.subject.fault for one in verdicts):
+    parts = ["tuchanka", "test", *dict.fromkeys(verdict.subject.cluster for verdict in verdicts)]
+    for fault in dict.fromkeys(verdict.subject.fault for verdict in verdicts):
         parts += ["--fault", fault]
     return clean(" ".join(parts))
 
@@ -193,7 +195,7 @@ def again(run: Run) -> str:
 
 
 def why_no_reaction(verdict: Verdict) -> str:
-    """Return why there is no write reaction."""
+    """Explain why a trial has no figure for its write outage; empty if it has one."""
     if verdict.service.reaction_s is not None:
         return ""
     if verdict.write_outage_s is None:
@@ -202,7 +204,7 @@ def why_no_reaction(verdict: Verdict) -> str:
 
 
 def why_no_read_reaction(verdict: Verdict) -> str:
-    """Return why there is no read reaction."""
+    """Explain why a trial has no figure for the read outage on its standby VIPs; empty if it has one."""
     if verdict.service.read_reaction_s is not None:
         return ""
     if verdict.read_outage_s is None:

@@ -35,8 +35,8 @@ def write(report: Report) -> None:
         HostError: a file can't be written.
     """
     suite = next((run.started.lab for run in report.runs if run.started), "tuchanka")
-    told = summary(report)
-    write_atomically(report.out / "summary.json", f"{json.dumps(told, indent=2)}\n")
+    content = summary(report)
+    write_atomically(report.out / "summary.json", f"{json.dumps(content, indent=2)}\n")
     write_atomically(report.out / "summary.md", render_markdown(report))
     write_atomically(report.out / "report.html", clean(render_html(report)))
     write_atomically(report.out / "junit.xml", render_junit(report.verdicts, suite, report.incomplete))

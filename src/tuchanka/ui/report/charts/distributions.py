@@ -30,6 +30,7 @@ class _Axis:
     """Seconds to x, logarithmic."""
 
     def __init__(self, values: Sequence[float]) -> None:
+        """Fit a logarithmic axis to outages in seconds; 0 ("none") and infinity ("never") get columns at its ends."""
         self.columns = {at: text for at, text in ((0.0, "none"), (math.inf, "never")) if at in values}
         self.left = COLUMN if 0.0 in self.columns else EDGE
         self.right = 100 - (COLUMN if math.inf in self.columns else EDGE)
@@ -40,6 +41,7 @@ class _Axis:
             self.high = self.low * 10
 
     def __call__(self, value: float) -> float:
+        """Return the position of an outage of ``value`` seconds, in percent of the chart's width."""
         if value <= 0:
             return NOT_AWAY
         if math.isinf(value):
@@ -47,30 +49,32 @@ class _Axis:
         return self.left + log_height(value, self.low, self.high, self.right - self.left)
 
     def at(self, value: float) -> str:
+        """Return the position of ``value`` seconds as an SVG or CSS percentage."""
         return f"{self(value):.1f}%"
 
     def ticks(self) -> dict[float, str]:
+        """Return seconds → label for the ticks of the axis, including any "none" and "never" columns."""
         within = [tick for tick in TICKS if self.low <= tick <= self.high]
         return {tick: f"{tick:g} s" for tick in within[:: 1 + len(within) // 8]} | self.columns
 
 
 def distribution_chart(groups: list[Group], elsewhere: Mapping[Key, Others]) -> Markup | None:
-    """Return the picture of the groups of one cluster; None where there is nothing to draw.
+    """Return an HTML chart of one cluster's write outages, a row per group of trials; None if none was measured.
 
-    ``elsewhere`` has for each group the names and figures of other systems.
+    ``elsewhere`` has for each group the names and figures of other HA systems.
     """
-    rows = [one for one in groups if one.writes]
+    rows = [trial_group for trial_group in groups if trial_group.writes]
     if not rows:
         return None
     cluster = rows[0].key.cluster
-    others = [elsewhere[one.key] for one in rows]
-    values = [value for one in rows for value in one.writes]
-    predicted = [one.predicted_s for one in rows if one.predicted_s is not None]
+    others = [elsewhere[trial_group.key] for trial_group in rows]
+    values = [value for trial_group in rows for value in trial_group.writes]
+    predicted = [trial_group.predicted_s for trial_group in rows if trial_group.predicted_s is not None]
     axis = _Axis([*values, *predicted, *(figure.seconds for row in others for _, figure in row)])
     ticks = (element("span", text, style=f"left:{axis.at(at)}") for at, text in axis.ticks().items())
     return element(
         "div",
-        *(_row(axis, kind, found) for kind, found in zip(rows, others, strict=True)),
+        *(_row(axis, kind, row_others) for kind, row_others in zip(rows, others, strict=True)),
         element("div", element("p", ""), element("div", *ticks, class_="ticks"), class_="row"),
         class_="fluid distributions",
         role="group",
@@ -79,6 +83,10 @@ def distribution_chart(groups: list[Group], elsewhere: Mapping[Key, Others]) -> 
 
 
 def _row(axis: _Axis, kind: Group, others: Others) -> Markup:
+    """Draw the write outages of one group of trials as an HTML row: box plot, prediction, and a dot per trial.
+
+    ``others`` are the figures of other HA systems, for comparison.
+    """
     parts = [_other(axis, name, figure) for name, figure in others]
     if kind.write_spread is not None:
         parts += _box(axis, kind.write_spread)
@@ -98,15 +106,15 @@ def _line(x: str, top: float, bottom: float, *children: Markup, **attributes: st
 
 
 def _other(axis: _Axis, name: str, figure: OtherFigure) -> Markup:
-    """Return a mark at another system's figure, with a line as wide as its deviation."""
-    aside, y = figure.deviation or 0.0, MIDDLE + 9
-    left, right = axis.at(max(figure.seconds - aside, axis.low)), axis.at(figure.seconds + aside)
+    """Draw another HA system's outage as an SVG tick on the axis, with an error bar for its deviation."""
+    deviation, y = figure.deviation or 0.0, MIDDLE + 9
+    left, right = axis.at(max(figure.seconds - deviation, axis.low)), axis.at(figure.seconds + deviation)
     marks = element("line", x1=left, x2=right, y1=y, y2=y), _line(axis.at(figure.seconds), y - 4, y + 4)
     return group((element("title", clean(f"{name}: {figure}")), *marks), class_="other")
 
 
 def _box(axis: _Axis, found: Spread) -> list[Markup]:
-    """Return the box of the middle half and the line of the median."""
+    """Draw the SVG box plot of a sample of outages: the median's line, and from four values on the quartiles' box."""
     half = f"middle half {seconds(found.low)} to {seconds(found.high)}"
     hint = element("title", f"median {seconds(found.median)}, {half}")
     parts = []
@@ -117,6 +125,7 @@ def _box(axis: _Axis, found: Spread) -> list[Markup]:
 
 
 def _dot(axis: _Axis, trial: ReportedTrial, index: int) -> Markup:
+    """Draw a trial's write outage as an SVG dot that links to the trial; ``index`` staggers the dots of a row."""
     value = trial.verdict.write_outage_s
     if value is None:
         return Markup()

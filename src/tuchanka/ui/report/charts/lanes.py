@@ -75,7 +75,7 @@ class Chart:
     end: float
 
     def at(self, t: float) -> float:
-        """Return the x of a monotonic time."""
+        """Return the horizontal SVG coordinate of the monotonic time ``t``."""
         return self.x(t - self.zero)
 
     def shows(self, due: float) -> bool:
@@ -84,37 +84,39 @@ class Chart:
 
 
 def chart(begin: float, end: float, zero: float) -> Chart:
-    """Return a chart of the time from ``begin`` to ``end`` (monotonic)."""
+    """Return a chart's time axis from ``begin`` to ``end``, in seconds since ``zero``; all three are monotonic."""
     last = max(end, begin + 1)
     return Chart(Scale(begin - zero, last - zero, LEFT, RIGHT), zero, begin, last)
 
 
 def roles(trial: TrialRecord) -> list[tuple[str, list[Observation]]]:
-    """Return a lane for every node's role."""
+    """Return a timeline row for each node of a trial: its name, and the PostgreSQL roles observed over time."""
     return [(node, [_role(probe) for probe in trial.probes if probe.node == node]) for node in trial.nodes]
 
 
 def _role(probe: RoleProbe) -> Observation:
+    """Convert a probe of a node's role into a timeline observation: its time, label and CSS classes."""
     timeline = f", timeline {probe.timeline}" if probe.timeline and probe.role == "primary" else ""
     return Observation(probe.due, f"{probe.role}{timeline}", f"role {probe.role}")
 
 
 def application(trial: TrialRecord) -> list[tuple[str, list[Observation]]]:
-    """Return the lane of the user's application, if there is one."""
-    seen = [Observation(attempt.due, *ATTEMPTS[attempt.outcome]) for attempt in trial.attempts]
-    return [("application", seen)] if seen else []
+    """Return the timeline row of the outcomes of the user's application over time; none without an application."""
+    observations = [Observation(attempt.due, *ATTEMPTS[attempt.outcome]) for attempt in trial.attempts]
+    return [("application", observations)] if observations else []
 
 
 def addresses(trial: TrialRecord) -> list[tuple[str, list[Observation]]]:
-    """Return a lane for every floating address: on which node it was."""
+    """Return a timeline row for each VIP of a trial: its name, and the nodes that held it over time."""
     known, holders = trial.nodes, trial.own.holders
     return [
-        (vip, [Observation(one.due, *_holders(one.nodes, known)) for one in holders if one.vip == vip])
-        for vip in sorted({one.vip for one in holders})
+        (vip, [Observation(probe.due, *_holders(probe.nodes, known)) for probe in holders if probe.vip == vip])
+        for vip in sorted({probe.vip for probe in holders})
     ]
 
 
 def _holders(nodes: list[str], known: Sequence[str]) -> tuple[str, str]:
+    """Return the label and CSS classes for the ``nodes`` that hold a VIP; each ``known`` node has its own colour."""
     if not nodes:
         return "no node", "role unreachable"
     if len(nodes) > 1:
@@ -123,21 +125,22 @@ def _holders(nodes: list[str], known: Sequence[str]) -> tuple[str, str]:
 
 
 def streams(trial: TrialRecord) -> list[tuple[str, list[Observation]]]:
-    """Return the lane that says which standbys stream, as their primary sees it."""
-    found = [Observation(one.due, *_streaming(one.standbys)) for one in trial.own.streaming]
-    return [("streaming", found)] if found else []
+    """Return the timeline row of the standbys that streamed from the primary over time; none without data."""
+    observations = [Observation(probe.due, *_streaming(probe.standbys)) for probe in trial.own.streaming]
+    return [("streaming", observations)] if observations else []
 
 
 def _streaming(standbys: dict[str, str]) -> tuple[str, str]:
+    """Return a timeline band's label (the streaming standbys) and CSS classes, given standby → replication state."""
     names = [name for name, state in sorted(standbys.items()) if state.startswith("streaming")]
     return (", ".join(names), "role fresh") if names else ("no node", "role unreachable")
 
 
 def lanes(over: Chart, found: Iterable[tuple[str, list[Observation]]], y: float) -> tuple[list[Markup], float]:
-    """Return the lanes, one below the other from ``y`` on, and where they end."""
+    """Draw a timeline row (lane) for each name and its observations, from ``y`` down; return them and the next y."""
     parts = []
-    for name, seen in found:
-        parts.append(_lane(over, name, seen, y))
+    for name, observations in found:
+        parts.append(_lane(over, name, observations, y))
         y += STEP
     return parts, y
 
@@ -154,15 +157,19 @@ class Band:
 
 
 def bands(over: Chart, seen: Iterable[Observation]) -> Iterator[Band]:
-    """Yield a band for each run of equal observations that the chart shows."""
-    shown = (found for found in seen if over.shows(found.due))
-    runs = [(what, [found.due for found in run]) for what, run in groupby(shown, key=attrgetter("words", "look"))]
+    """Merge consecutive equal observations within the chart's time range into bands (coloured time spans)."""
+    shown = (observation for observation in seen if over.shows(observation.due))
+    runs = [
+        (what, [observation.due for observation in run])
+        for what, run in groupby(shown, key=attrgetter("words", "look"))
+    ]
     for index, ((words, look), dues) in enumerate(runs):
         after = runs[index + 1][1][0] if index + 1 < len(runs) else dues[-1]
         yield Band(dues[0], dues[-1], min(after, dues[-1] + SILENT_S), words, look)
 
 
 def _lane(over: Chart, name: str, seen: list[Observation], y: float) -> Markup:
+    """Draw one SVG timeline row at ``y``: its name, and a coloured band for each run of equal observations."""
     parts = [element("text", clean(name), x=LEFT - 12, y=14, class_="lane end")]
     for band in bands(over, seen):
         words, look, left = band.words, band.look, round(over.at(band.begin))
@@ -176,7 +183,7 @@ def _lane(over: Chart, name: str, seen: list[Observation], y: float) -> Markup:
 
 
 def axis(over: Chart, y: float) -> Markup:
-    """Return the axis of time below the lanes."""
+    """Draw the SVG time axis of the chart ``over`` at the height ``y``, in seconds from the fault."""
     at = [(tick, round(over.x(tick))) for tick in over.x.ticks()]
     line = f"M{LEFT:.0f} 0H{RIGHT:.0f}" + "".join(f"M{x} 0v5" for _, x in at)
     parts = [element("path", d=line, class_="base")]
@@ -199,7 +206,9 @@ LABEL_ROW = 16.0
 
 
 def marks(over: Chart, found: Iterable[Mark]) -> tuple[list[tuple[float, float, Mark]], float]:
-    """Return the marks that are shown, each with its x and the y of its label, and the height of all labels.
+    """Lay out the labelled event markers within a chart's time range, so that no labels overlap.
+
+    Return (x, y of the label, marker) for each, and the total height of the labels.
 
     A label goes a row below every label that it, or its own line, would run into.
     """
@@ -218,7 +227,10 @@ def marks(over: Chart, found: Iterable[Mark]) -> tuple[list[tuple[float, float, 
 
 
 def frame(title: str, over: Chart, parts: list[Markup], placed: list[tuple[float, float, Mark]], y: float) -> Markup:
-    """Return the SVG of lanes that end at ``y``, with the axis, and with a line and a label for each placed mark."""
+    """Assemble a timeline SVG from its drawn rows (``parts``), which end at ``y``, a time axis, and event markers.
+
+    ``over`` is the time range; ``placed`` has (x, y of the label, marker) for each vertical line.
+    """
     lines, labels, width = [], [], WIDTH
     for x, level, mark in placed:
         tooltip = [element("title", mark.hint)] if mark.hint else []

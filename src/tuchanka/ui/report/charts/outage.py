@@ -49,7 +49,10 @@ class OutageChart:
 
 
 def outage_chart(trial: TrialRecord, verdict: Verdict) -> OutageChart | None:
-    """Return the time around the fault; None where nothing was recorded."""
+    """Return the data of a report's opening chart: failover phases, write latencies and roles around the fault.
+
+    Positions are percentages of the width. Return None if the trial recorded no writes or reads.
+    """
     over = around(trial)
     if over is None:
         return None
@@ -74,8 +77,11 @@ def outage_chart(trial: TrialRecord, verdict: Verdict) -> OutageChart | None:
         writes=element("svg", bars, role="img", aria_label="How long each write waited for its answer", **frame),
         outcomes=list(dict.fromkeys(write_kind(write, lost) for write in writes)),
         lanes=[
-            (clean(name), [span(band.begin, band.end, band.words, band.look) for band in lanes.bands(over, seen)])
-            for name, seen in (*lanes.application(trial), *read_lanes(trial, over.zero), *lanes.roles(trial))
+            (
+                clean(name),
+                [span(band.begin, band.end, band.words, band.look) for band in lanes.bands(over, observations)],
+            )
+            for name, observations in (*lanes.application(trial), *read_lanes(trial, over.zero), *lanes.roles(trial))
         ],
         ticks=[(place(over.zero + tick), f"{tick:g}") for tick in over.x.ticks(8)],
     )

@@ -53,25 +53,25 @@ MANY = _Look(left=330.0, bar=16.0, gap=3.0)
 
 
 def colour(phase: str) -> str:
-    """Return the class of a phase's colour: the same in every chart, whichever other phases that has."""
+    """Return the CSS class that colours a failover phase; a phase has the same colour in every chart."""
     spare = COLOURS - len(PHASES)
     return f"p{PHASES.index(phase) if phase in PHASES else len(PHASES) + sum(map(ord, phase)) % spare}"
 
 
 def names(verdict: Verdict) -> list[str]:
-    """Return the phases that were predicted or measured, in order."""
+    """Return the names of a trial's predicted or measured failover phases, in order."""
     return list(dict.fromkeys([*(phase for phase in PHASES if phase in verdict.anatomy.seconds), *verdict.predicted]))
 
 
 def rows(verdict: Verdict) -> list[Row]:
-    """Return the table: a row per phase, and the sum."""
-    found = []
+    """Return the table of a trial's predicted and measured seconds: a row per failover phase, and one for the sum."""
+    table = []
     for name in names(verdict):
         predicted, measured = verdict.predicted.get(name), verdict.anatomy.seconds.get(name)
         remark = "not seen in the journals" if measured is None else _difference(predicted, measured)
         if measured is None and name == FIRST_WRITE:
             remark = why_no_reaction(verdict)
-        found.append(
+        table.append(
             Row(
                 colour=colour(name),
                 name=clean(name),
@@ -82,7 +82,7 @@ def rows(verdict: Verdict) -> list[Row]:
                 off=is_off(predicted, measured),
             )
         )
-    found.append(
+    table.append(
         Row(
             colour="",
             name="sum",
@@ -93,50 +93,59 @@ def rows(verdict: Verdict) -> list[Row]:
             off=is_off(verdict.predicted_s, verdict.service.reaction_s),
         )
     )
-    return found
+    return table
 
 
 def offs(groups: Sequence[Group]) -> list[tuple[Group, PhaseSum]]:
-    """Return each prediction that the medians show to be off, with its group; the whole reactions come first."""
+    """Return (group of trials, phase) wherever the median duration is far from the prediction; totals come first."""
     whole = [(kind, kind.anatomy.whole) for kind in groups]
     single = [(kind, phase) for kind in groups for phase in kind.anatomy.phases]
     return [(kind, phase) for kind, phase in whole + single if phase.off]
 
 
 def points(verdict: Verdict) -> list[tuple[str, str]]:
-    """Return every point in time that was seen in a trial, finer than the phases, in order of time."""
-    seen = [(at, name) for name, at in verdict.anatomy.points.items() if at is not None]
-    return [(clean(name), seconds(at)) for at, name in sorted(seen)]
+    """Return the name and formatted time of each failover milestone observed in a trial, in order of time."""
+    milestones = [(at, name) for name, at in verdict.anatomy.points.items() if at is not None]
+    return [(clean(name), seconds(at)) for at, name in sorted(milestones)]
 
 
 def median_points(groups: Sequence[Group]) -> tuple[list[str], list[tuple[Group, list[str]]]]:
-    """Return the points that were seen in any of the groups, and for each group the medians of their times."""
-    names = [name for name in POINTS if any(one.anatomy.points_s.get(name) is not None for one in groups)]
-    rows = [(one, [seconds(one.anatomy.points_s.get(name)) for name in names]) for one in groups]
+    """Return a table of failover milestones: their names, and for each group of trials their median times as text."""
+    names = [
+        name for name in POINTS if any(trial_group.anatomy.points_s.get(name) is not None for trial_group in groups)
+    ]
+    rows = [
+        (trial_group, [seconds(trial_group.anatomy.points_s.get(name)) for name in names]) for trial_group in groups
+    ]
     return names, [row for row in rows if any(value != NONE for value in row[1])]
 
 
 def bars(verdict: Verdict) -> Markup | None:
-    """Return both bars of a trial; None where neither has a phase."""
+    """Draw a trial's predicted and measured failover phases as two stacked SVG bars; None without any phase."""
     predicted: dict[str, float | None] = dict(verdict.predicted)
     both = [_Stack("", "predicted", predicted), _Stack("", "measured", verdict.anatomy.seconds)]
     return _draw(both, names(verdict), f"Phases of trial {verdict.subject.trial}, predicted and measured", ONE)
 
 
 def median_bars(groups: Sequence[Group]) -> Markup | None:
-    """Return the medians of every kind of trial of one cluster, each under what was predicted; None without any."""
+    """Draw stacked SVG bars of the predicted and the median failover phases of each group of one cluster's trials.
+
+    Return None if no phase was measured.
+    """
     stacks = []
-    for one in groups:
-        measured = {phase.phase: phase.measured_s for phase in one.anatomy.phases}
+    for trial_group in groups:
+        measured = {phase.phase: phase.measured_s for phase in trial_group.anatomy.phases}
         if not any(measured.values()):
             continue
-        heading = f"{one.key.fault} {one.key.role}" + (f" \N{MIDDLE DOT} {one.key.run}" if one.key.run else "")
-        if one.predicted_s is not None:
+        heading = f"{trial_group.key.fault} {trial_group.key.role}" + (
+            f" \N{MIDDLE DOT} {trial_group.key.run}" if trial_group.key.run else ""
+        )
+        if trial_group.predicted_s is not None:
             stacks.append(
-                _Stack(heading, "predicted", {phase.phase: phase.predicted_s for phase in one.anatomy.phases})
+                _Stack(heading, "predicted", {phase.phase: phase.predicted_s for phase in trial_group.anatomy.phases})
             )
             heading = ""
-        stacks.append(_Stack(heading, f"measured ({len(one.trials)})", measured))
+        stacks.append(_Stack(heading, f"measured ({len(trial_group.trials)})", measured))
     if not stacks:
         return None
     title = f"Phases of the reactions of {groups[0].key.cluster}, predicted and measured"
@@ -146,12 +155,16 @@ def median_bars(groups: Sequence[Group]) -> Markup | None:
 
 
 def group_names(groups: Iterable[Group]) -> list[str]:
-    """Return the phases of the groups, in order."""
-    found = dict.fromkeys(phase.phase for one in groups for phase in one.anatomy.phases)
-    return [*(phase for phase in PHASES if phase in found), *(phase for phase in found if phase not in PHASES)]
+    """Return the names of all failover phases in these groups of trials, the standard phases first and in order."""
+    present = dict.fromkeys(phase.phase for trial_group in groups for phase in trial_group.anatomy.phases)
+    return [*(phase for phase in PHASES if phase in present), *(phase for phase in present if phase not in PHASES)]
 
 
 def _draw(stacks: Sequence[_Stack], order: Sequence[str], title: str, look: _Look) -> Markup | None:
+    """Draw an SVG chart with a stacked bar of failover phases per stack, and a time axis; None if all are empty.
+
+    ``order`` is the order of the phases within a bar, and ``look`` has the bars' geometry.
+    """
     longest = max(sum(value or 0.0 for value in stack.phases.values()) for stack in stacks)
     if longest <= 0:
         return None
@@ -180,6 +193,7 @@ def _draw(stacks: Sequence[_Stack], order: Sequence[str], title: str, look: _Loo
 
 
 def _bar(stack: _Stack, order: Sequence[str], x: Scale, y: float, look: _Look) -> Markup:
+    """Draw one labelled SVG bar at ``y``, with a coloured segment for each failover phase in ``order``."""
     middle = y + look.bar / 2 + 4
     parts = [element("text", stack.label, x=look.left - 10, y=middle, class_="lane light end")]
     begin = 0.0

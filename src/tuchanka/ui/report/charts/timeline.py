@@ -56,7 +56,7 @@ class _Beat:
 
 
 def definitions() -> Markup:
-    """Return what the charts refer to; it stands once on the page."""
+    """Return the SVG ``defs`` with the fill patterns and grids that all timeline charts of a page share."""
     return element(
         "defs",
         *(
@@ -69,39 +69,42 @@ def definitions() -> Markup:
 
 
 def _pattern(kind: str) -> Markup:
-    """Return the look of a run of beats: each is one wide, with a gap to the next."""
+    """Return the SVG fill pattern that makes a block of test writes or reads of outcome ``kind`` look like bars."""
     beat = element("rect", x="0.13", width="0.74", height="2", class_=kind)
     size = {"patternUnits": "userSpaceOnUse"}
     return element("pattern", beat, id=f"beats-{kind}", width="1", height="2", **size)
 
 
 def timeline(trial: TrialRecord, verdict: Verdict) -> Markup | None:
-    """Return every beat around the fault, the roles and the addresses; None where nothing was recorded."""
+    """Draw the SVG timeline around a trial's fault: each test write and read, the load, node roles and VIPs.
+
+    Return None if the trial recorded no writes or reads.
+    """
     over = around(trial)
     if over is None:
         return None
     placed, top = lanes.marks(over, _marks(verdict))
     parts: list[Markup] = []
     y = top + 22
-    last = next(iter(caused(trial)[-1:]), None)
-    if last:
-        parts.append(_away(over, verdict, last, y))
+    last_outage = next(iter(caused(trial)[-1:]), None)
+    if last_outage:
+        parts.append(_away(over, verdict, last_outage, y))
     parts.append(_writes(over, shown_writes(trial, over), y, lost_writes(trial)))
     y += WRITES_HEIGHT + GAP
     if trial.own.load:
         parts.append(throughput(over, trial.own.load, y))
         y += LOAD_HEIGHT + GAP
     for vip in trial.vips:
-        own = [one for one in trial.reads if one.vip == vip and over.shows(one.due)]
-        parts.append(_reads(over, vip, own, last, y))
+        reads = [read for read in trial.reads if read.vip == vip and over.shows(read.due)]
+        parts.append(_reads(over, vip, reads, last_outage, y))
         y += READS_HEIGHT + GAP
-    found, y = lanes.lanes(over, [*lanes.application(trial), *lanes.roles(trial), *lanes.addresses(trial)], y - 8)
+    rows, y = lanes.lanes(over, [*lanes.application(trial), *lanes.roles(trial), *lanes.addresses(trial)], y - 8)
     title = f"Writes, reads and roles around the fault of trial {verdict.subject.trial}"
-    return lanes.frame(title, over, parts + found, placed, y)
+    return lanes.frame(title, over, parts + rows, placed, y)
 
 
 def overview(trial: TrialRecord, verdict: Verdict) -> Markup | None:
-    """Return the whole trial, from its start to its end, in bands; None where nothing was recorded."""
+    """Draw a whole trial as an SVG timeline of writes, reads, roles, VIPs and replication; None without data."""
     dues = _dues(trial)
     if not dues:
         return None
@@ -110,14 +113,17 @@ def overview(trial: TrialRecord, verdict: Verdict) -> Markup | None:
     placed, top = lanes.marks(over, _events(trial, zero))
     lost = lost_writes(trial)
     kinds = [(write.due, write_kind(write, lost)) for write in trial.writes]
-    found = [("writes", [Observation(due, kind, f"role {kind}") for due, kind in kinds]), *lanes.application(trial)]
-    found += [*read_lanes(trial, zero), *lanes.roles(trial), *lanes.addresses(trial), *lanes.streams(trial)]
-    parts, y = lanes.lanes(over, found, top + 12)
+    rows = [("writes", [Observation(due, kind, f"role {kind}") for due, kind in kinds]), *lanes.application(trial)]
+    rows += [*read_lanes(trial, zero), *lanes.roles(trial), *lanes.addresses(trial), *lanes.streams(trial)]
+    parts, y = lanes.lanes(over, rows, top + 12)
     return lanes.frame(f"All of trial {verdict.subject.trial}", over, parts, placed, y)
 
 
 def read_lanes(trial: TrialRecord, zero: float) -> list[tuple[str, list[Observation]]]:
-    """Return a lane for every VIP that was read through: fresh, stale or failed."""
+    """Return a timeline row for each standby VIP: whether its reads were fresh, stale or failed over time.
+
+    ``zero`` is the monotonic time of the fault.
+    """
     last = next(iter(caused(trial)[-1:]), None)
     kinds = [(read, _read_kind(read, last if read.due >= zero else None)) for read in trial.reads]
     return [
@@ -127,11 +133,12 @@ def read_lanes(trial: TrialRecord, zero: float) -> list[tuple[str, list[Observat
 
 
 def _dues(trial: TrialRecord) -> list[float]:
+    """Return the monotonic times for which a trial's test writes and reads were scheduled."""
     return [beat.due for beats in (trial.writes, trial.reads, trial.own.served) for beat in beats]
 
 
 def around(trial: TrialRecord) -> Chart | None:
-    """Return the time from shortly before the fault until the service was stable; None without a beat.
+    """Return a chart's time range, from just before the fault until service was stable; None without test traffic.
 
     The time is extended to the lost commits, the application's outages, and the time with two primaries.
     """
@@ -142,7 +149,7 @@ def around(trial: TrialRecord) -> Chart | None:
     lost = lost_writes(trial)
     shown = [zero, max(dues) if trial.stable is None else trial.stable]
     shown += [write.due for write in trial.writes if write.seq in lost]
-    shown += [calm.due for calm in trial.own.served if calm.first in lost or calm.last in lost]
+    shown += [stretch.due for stretch in trial.own.served if stretch.first in lost or stretch.last in lost]
     shown += [t for outage in application_outages(trial) for t in (outage.began, outage.over or max(dues))]
     spans = [primary_spans(trial.probes, node) for node in trial.nodes]
     for first, second in (pair for ours, theirs in combinations(spans, 2) for pair in product(ours, theirs)):
@@ -152,29 +159,34 @@ def around(trial: TrialRecord) -> Chart | None:
 
 
 def shown_writes(trial: TrialRecord, over: Chart) -> list[Write]:
-    """Return the writes that a chart shows. Calm writes that were recorded as a stretch have its longest latency."""
+    """Return the test writes within the time range ``over``, in order.
+
+    Runs of successful writes that the history has only as a summary are expanded, each write with the run's longest
+    latency.
+    """
     writes = list(service_beats(trial))
-    stretches = [calm for calm in trial.own.served if calm.due <= over.end and calm.t >= over.begin]
-    for calm in stretches if sum(calm.last - calm.first for calm in stretches) <= MOST_BARS else ():
-        step = (calm.t - calm.due) / max(1, calm.last - calm.first)
-        for seq in range(calm.first, calm.last + 1):
-            due = calm.due + (seq - calm.first) * step
-            writes.append(Write(due + calm.longest_s, calm.instance, seq, due, due, "acknowledged"))
+    stretches = [stretch for stretch in trial.own.served if stretch.due <= over.end and stretch.t >= over.begin]
+    for stretch in stretches if sum(stretch.last - stretch.first for stretch in stretches) <= MOST_BARS else ():
+        step = (stretch.t - stretch.due) / max(1, stretch.last - stretch.first)
+        for seq in range(stretch.first, stretch.last + 1):
+            due = stretch.due + (seq - stretch.first) * step
+            writes.append(Write(due + stretch.longest_s, stretch.instance, seq, due, due, "acknowledged"))
     return sorted((write for write in writes if over.shows(write.due)), key=lambda write: write.seq)
 
 
 def lost_writes(trial: TrialRecord) -> frozenset[int]:
-    """Return the numbers of the trial's writes that were acknowledged, and were missing in the end."""
-    found = commits(trial.own)
-    return found.lost if found else frozenset()
+    """Return the sequence numbers of the trial's test writes that were acknowledged, but missing in the end."""
+    counted = commits(trial.own)
+    return counted.lost if counted else frozenset()
 
 
 def write_kind(write: Write, lost: Container[int]) -> str:
-    """Return the class of a write's colour."""
+    """Return a test write's CSS class: "lost" if its sequence number is in ``lost``, otherwise its outcome."""
     return "lost" if write.seq in lost else write.outcome
 
 
 def _marks(verdict: Verdict) -> list[Mark]:
+    """Return a timeline's vertical markers: the fault's injection, and the end of each observed failover phase."""
     injected = Mark(
         0.0,
         "injected",
@@ -189,17 +201,23 @@ def _marks(verdict: Verdict) -> list[Mark]:
 
 
 def _events(trial: TrialRecord, zero: float) -> list[Mark]:
-    told = (
+    """Return timeline markers, in seconds since ``zero``, for a trial's fault, recovery, healing and restore."""
+    milestones = (
         (trial.injected, "injected", trial.started.fault),
         (trial.stable, "phase", "stable"),
         (trial.healed, "phase", "healed"),
         (trial.restore.t if trial.restore else None, "phase", "restore"),
         (trial.healthy[-1] if trial.healthy else None, "phase", "healthy"),
     )
-    return [Mark(t - zero, look, clean(what), between(t - zero, t - zero)) for t, look, what in told if t is not None]
+    return [
+        Mark(t - zero, look, clean(what), between(t - zero, t - zero))
+        for t, look, what in milestones
+        if t is not None
+    ]
 
 
 def _away(over: Chart, verdict: Verdict, outage: Outage, y: float) -> Markup:
+    """Shade a write outage in the timeline's row of writes at ``y``, with its duration as a label if that fits."""
     begin = over.at(max(outage.began, over.zero))
     end = over.at(outage.over) if outage.over is not None else over.x.right
     text = "no write" if verdict.service.reaction_s is None else f"no write for {seconds(verdict.service.reaction_s)}"
@@ -212,39 +230,47 @@ def _away(over: Chart, verdict: Verdict, outage: Outage, y: float) -> Markup:
 
 
 def _writes(over: Chart, writes: list[Write], y: float, lost: Container[int]) -> Markup:
+    """Draw the timeline's row of test write latencies at ``y``; ``lost`` has the lost writes' sequence numbers."""
     base = y + WRITES_HEIGHT
     grid = element("use", href="#grid-writes", y=base)
     return group([_lane("writes", "latency of the answer", y), grid, write_bars(over, writes, base, lost)])
 
 
 def write_bars(over: Chart, writes: list[Write], base: float, lost: Container[int]) -> Markup:
-    """Return a bar for each write, as high as its answer took; a lost write is high enough to be noticed."""
+    """Draw an SVG bar for each test write, rising from ``base`` by its latency; the ``lost`` ones stand out."""
     beats = []
-    for one in writes:
-        took = one.t - one.due
-        high = max(log_height(took, *LATENCY, WRITES_HEIGHT), LOST_HEIGHT if one.seq in lost else 3.0)
-        beats.append(_Beat(high, write_kind(one, lost), one.error, one.seq, one.due - over.zero, took))
+    for write in writes:
+        took = write.t - write.due
+        high = max(log_height(took, *LATENCY, WRITES_HEIGHT), LOST_HEIGHT if write.seq in lost else 3.0)
+        beats.append(_Beat(high, write_kind(write, lost), write.error, write.seq, write.due - over.zero, took))
     return _bars(over, beats, base, "beat")
 
 
 def _reads(over: Chart, vip: str, reads: list[Read], last: Outage | None, y: float) -> Markup:
-    """Draw how old each answer was; after an outage a row from before it is old, however young."""
+    """Draw the timeline's row of the test reads through ``vip``, its top at ``y``: a bar for the age of each result.
+
+    After the fault, a row that was written before the ``last`` outage counts as stale, however young it is.
+    """
     base = y + READS_HEIGHT
     beats = []
-    for one in reads:
-        kind = _read_kind(one, last if one.due >= over.zero else None)
-        high = max(log_height(one.age, *AGE, READS_HEIGHT), 3.0) if one.ok else READS_HEIGHT
-        beats.append(_Beat(high, kind, one.error, one.seq, one.due - over.zero, one.age))
+    for read in reads:
+        kind = _read_kind(read, last if read.due >= over.zero else None)
+        high = max(log_height(read.age, *AGE, READS_HEIGHT), 3.0) if read.ok else READS_HEIGHT
+        beats.append(_Beat(high, kind, read.error, read.seq, read.due - over.zero, read.age))
     grid = element("use", href="#grid-reads", y=base)
     return group([_lane("reads", f"{vip}: age of the answer", y), grid, _bars(over, beats, base, "read")])
 
 
 def _read_kind(read: Read, after: Outage | None) -> str:
+    """Classify a test read as fresh, stale or failed; a row written before the outage ``after`` counts as stale."""
     return "fresh" if is_good(read, after) else "stale" if read.ok else "failed"
 
 
 def _bars(over: Chart, beats: list[_Beat], base: float, what: str) -> Markup:
-    """Return the beats in their own coordinates: one beat is one wide, the first after the fault begins at 0."""
+    """Draw test writes (``what`` is "beat") or reads as SVG bars on the baseline ``base`` of the chart ``over``.
+
+    Neighbours with the same outcome share a path. In the group's coordinates a bar is 1 wide, and the fault is at 0.
+    """
     runs = (list(run) for _, run in groupby(beats, key=lambda one: (one.kind, one.error)))
     wide = (over.x.right - over.x.left) / (over.x.high - over.x.low) / RATE
     transform = f"translate({over.x(0.0):.1f} {base:.0f})scale({wide:.3f} 1)"
@@ -252,44 +278,47 @@ def _bars(over: Chart, beats: list[_Beat], base: float, what: str) -> Markup:
 
 
 def _path(run: list[_Beat], what: str) -> Markup:
+    """Draw consecutive test writes (``what`` is "beat") or reads of one outcome as one SVG path with a tooltip."""
     heights: dict[int, int] = {}
-    for one in run:
-        column = round(one.due * RATE)
-        heights[column] = max(heights.get(column, 0), round(one.high))
+    for bar in run:
+        column = round(bar.due * RATE)
+        heights[column] = max(heights.get(column, 0), round(bar.high))
     title = element("title", clean(_hint(run, what)))
     return element("path", title, d=_steps(heights), class_=run[0].kind)
 
 
 def _steps(heights: dict[int, int]) -> str:
-    """Return the outline of columns that are one wide; neighbours of the same height are one step."""
-    found = ""
+    """Return the SVG path data that outlines a bar chart, given column → height; each column is 1 wide."""
+    path = ""
     last, height, begin = 0, 0, 0
     for column, high in sorted(heights.items()):
-        if not found or column != last + 1:
-            found += (f"h{last + 1 - begin}V0" if found else "") + f"M{column} 0v-{high}"
+        if not path or column != last + 1:
+            path += (f"h{last + 1 - begin}V0" if path else "") + f"M{column} 0v-{high}"
             begin = column
         elif high != height:
-            found += f"h{column - begin}v{height - high}"
+            path += f"h{column - begin}v{height - high}"
             begin = column
         last, height = column, high
-    return f"{found}h{last + 1 - begin}V0"
+    return f"{path}h{last + 1 - begin}V0"
 
 
 def _hint(run: list[_Beat], what: str) -> str:
+    """Return the tooltip for consecutive test writes (``what`` is "beat") or reads that had the same outcome."""
     first, last = run[0], run[-1]
-    least, most = min(one.took for one in run), max(one.took for one in run)
+    least, most = min(bar.took for bar in run), max(bar.took for bar in run)
     when = between(first.due, last.due)
     if what == "beat":
         number = f"test write {first.seq}" if len(run) == 1 else f"test writes {first.seq}{NONE}{last.seq}"
         took = f"{least * 1000:.0f}" + (f" to {most * 1000:.0f}" if len(run) > 1 else "")
-        said = f"{number} {WORDS.get(first.kind, first.kind)}, {when}, after {took} ms"
+        text = f"{number} {WORDS.get(first.kind, first.kind)}, {when}, after {took} ms"
     else:
-        said = f"{len(run)} reads {first.kind}, {when}"
-        said += f", up to {most:.2f} s old" if first.kind != "failed" else ""
-    return said + (f" ({first.error})" if first.error else "")
+        text = f"{len(run)} reads {first.kind}, {when}"
+        text += f", up to {most:.2f} s old" if first.kind != "failed" else ""
+    return text + (f" ({first.error})" if first.error else "")
 
 
 def _lane(name: str, what: str, y: float) -> Markup:
+    """Draw the SVG caption of a timeline row at ``y``: ``name``, and below it ``what``, broken at its colon."""
     first, _, second = what.partition(": ")
     lines = [(name, "lane"), (clean(first), "axis"), (clean(second), "axis")]
     return group(
@@ -300,7 +329,7 @@ def _lane(name: str, what: str, y: float) -> Markup:
 
 
 def _grid(name: str, ticks: Iterable[tuple[float, str]], within: tuple[float, float], height: float) -> Markup:
-    """Return the grid of a lane whose base is at 0."""
+    """Draw the SVG grid with the id ``name``: a line per (value, label) tick, on a logarithmic range ``within``."""
     parts = []
     for value, label in ticks:
         y = -log_height(value, *within, height)
@@ -316,20 +345,26 @@ LOAD_HEIGHT = 60.0
 
 
 def throughput(over: Chart, load: Sequence[LoadServed], y: float) -> Markup:
-    """Return the lane of the load, its top at ``y``."""
-    parts = [one for one in load if one.t > over.begin and one.due < over.end]
-    rates = [acknowledged(one) / max(one.t - one.due, 0.001) for one in parts]
+    """Draw the timeline's row of the background load's commits per second as SVG, its top at ``y``."""
+    parts = [sample for sample in load if sample.t > over.begin and sample.due < over.end]
+    rates = [acknowledged(sample) / max(sample.t - sample.due, 0.001) for sample in parts]
     most = max([*rates, 1.0])
     base = y + LOAD_HEIGHT
     steps = []
-    for one, rate in zip(parts, rates, strict=True):
-        begin, end, high = over.at(one.due), over.at(one.t), rate / most * LOAD_HEIGHT
+    for sample, rate in zip(parts, rates, strict=True):
+        begin, end, high = over.at(sample.due), over.at(sample.t), rate / most * LOAD_HEIGHT
         if end <= begin or high <= 0:
             continue
-        said = f"{load_in_short(served([one]))}, {between(one.due - over.zero, one.t - over.zero)}"
+        tooltip = f"{load_in_short(served([sample]))}, {between(sample.due - over.zero, sample.t - over.zero)}"
         steps.append(
             element(
-                "rect", element("title", said), x=begin, y=base - high, width=end - begin, height=high, class_="load"
+                "rect",
+                element("title", tooltip),
+                x=begin,
+                y=base - high,
+                width=end - begin,
+                height=high,
+                class_="load",
             )
         )
     return group(
