@@ -78,6 +78,11 @@ class Watch:
     def __init__(
         self, deployment: Deployment, cluster: Cluster, past: Past, stuck_jobs: StuckJobs, on_news: Callable[[], None]
     ) -> None:
+        """Prepare the live monitoring of one cluster for the web page; ``run`` starts it.
+
+        Changes are logged in ``past``, ``stuck_jobs`` counts stuck pg_cron jobs, and ``on_news`` is called after each
+        update.
+        """
         self.findings = Findings(cluster.name, "unknown", "querying the nodes")
         self.looked = self.checked = 0.0
         self.timeline: Timeline | None = None
@@ -120,7 +125,7 @@ class Watch:
         self._due.set()
 
     def _take_sign(self, machine: str) -> None:
-        """Publish a change of a machine's liveness at once, and poll again; no poll waits for a lost machine."""
+        """Handle a change of a machine's liveness: cancel a poll that would wait for it, publish, and poll again."""
         if self._looking and self.signs[machine] in {"silent", "off"}:
             self._looking.cancel()
         self._judge()
@@ -150,7 +155,7 @@ class Watch:
                     await self._due.wait()
 
     async def _follow_events(self) -> None:
-        """Read the nodes' events of the last day: every few minutes, and a moment after a change."""
+        """Reload the last day's node events every few minutes and after a change; skip an adopted cluster."""
         read_at = -math.inf
         while not self._cluster.found:
             await asyncio.sleep(paced(OFTEN_S))
@@ -174,7 +179,11 @@ class Watch:
             self._show(Findings(self._cluster.name, "critical", why, "run 'tuchanka status' for details"))
 
     def _is_check_due(self, state: ClusterState) -> bool:
-        """Say whether the cluster has just changed, or its checks are old. No check delays the view of a failover."""
+        """Whether a thorough poll (readiness, services, jobs) is due: the cluster just changed, or the last is old.
+
+        It is put off right after a change while an instance has no writable primary, so that it never delays a
+        failover's display.
+        """
         calm_s, age_s = time.monotonic() - self._changed, time.monotonic() - self._examined
         if calm_s < OFTEN_S and not all(instance.writable_primary for instance in state.instances):
             return False
@@ -183,7 +192,10 @@ class Watch:
         return age_s >= (THOROUGH_S if self.findings.level == "good" else CALM_S)
 
     async def _poll(self, *, thorough: bool) -> ClusterState:
-        """Observe the cluster as ``status`` does, publish its findings, and return its state."""
+        """Observe the cluster as ``status`` does, publish its findings, and return its state.
+
+        A ``thorough`` poll also checks the standbys' readiness and the services; otherwise only the roles are polled.
+        """
         began = time.monotonic()
         (state,) = (await self._observer.look(thorough=thorough, reads_kept=False)).states
         self._state, self.looked = state, time.time()
@@ -193,7 +205,7 @@ class Watch:
         return state
 
     def _judge(self) -> None:
-        """Publish findings from the last polled state and the machines' current liveness; nothing without a state."""
+        """Publish the cluster's problems and alarms, from the last poll (if any) and the machines' liveness."""
         if self._state is None:
             return
         cluster, topology, signs = self._cluster, self._deployment.topology, self.signs
@@ -203,10 +215,10 @@ class Watch:
             if not topology.is_node(name) and sign in {"off", "silent"}
         }
         state = with_signs(self._state, signs)
-        seen = self._observer.judge([state])
-        problems = [finding for finding in seen.findings[cluster.name] if finding.subject not in lost]
+        observation = self._observer.judge([state])
+        problems = [finding for finding in observation.findings[cluster.name] if finding.subject not in lost]
         problems += list_service_findings(lost)
-        metrics = measure_clusters([(cluster, state)], {**seen.found, **lost}, self._jobs)
+        metrics = measure_clusters([(cluster, state)], {**observation.found, **lost}, self._jobs)
         active, moment = [judged for judged in judge_alarms(metrics) if judged.on], time.monotonic()
         self._onsets = date_alarms(self._onsets, active, moment)
         active_s = {judged: moment - self._onsets[judged.key, judged.alarm.severity] for judged in active}
@@ -236,6 +248,7 @@ class _SilentServer(_Silent):
     """One with a ``Login``, of which the reason is shown."""
 
     async def log_in(self) -> None:
+        """Raise the unresponsive server's connection error at once, instead of trying to log in."""
         await self.run()
 
 
@@ -243,6 +256,7 @@ class _WithoutSilent:
     """The deployment for a look: a machine without a pulse fails at once."""
 
     def __init__(self, deployment: Deployment, pulses: Mapping[str, Pulse]) -> None:
+        """Wrap a deployment so that commands fail at once on machines whose liveness stream (pulse) is silent."""
         self._deployment, self._pulses = deployment, pulses
 
     def __getattr__(self, name: str) -> Any:

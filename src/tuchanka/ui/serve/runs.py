@@ -38,33 +38,38 @@ class Listing:
 
 
 def read_listing(entry: Entry) -> Listing | None:
-    """Return what the first lines of its files say; None where the folder holds no run."""
+    """Return a test run's entry for the page's list: start, command, headline and result; None if it has no files.
+
+    If the files can't be read, the headline says why.
+    """
     history, report = entry.folder / FILE, entry.folder / REPORT
-    found = Listing(entry, 0.0)
+    listing = Listing(entry, 0.0)
     try:
         files = [file for file in (history, report) if file.is_file()]
         if not files:
             return None
-        found = Listing(entry, files[0].stat().st_mtime, has_history=history in files)
+        listing = Listing(entry, files[0].stat().st_mtime, has_history=history in files)
         if history in files:
             with history.open(encoding="utf-8-sig", errors="replace") as file:
                 lines = file.read(1 << 20).splitlines(keepends=True)
             for event in reversed(list(islice(read_history(lines, where=FILE), 4))):
                 if isinstance(event, Clock):
-                    found = replace(found, began=event.wall if 0 < event.wall < 1e10 else found.began)
+                    listing = replace(listing, began=event.wall if 0 < event.wall < 1e10 else listing.began)
                 elif isinstance(event, RunStarted):
-                    found = replace(found, command=event.command)
+                    listing = replace(listing, command=event.command)
         if report in files and not entry.running:
             with report.open(encoding="utf-8") as text:
                 title = re.search("<title>(.*?)</title>", text.read(8192), re.DOTALL)
             summary = json.loads((entry.folder / SUMMARY).read_bytes())
             by_totals = "failed" if summary["totals"]["failed"] else "passed"
-            found = replace(
-                found, headline=html.unescape(title[1]) if title else "", result=str(summary.get("result", by_totals))
+            listing = replace(
+                listing,
+                headline=html.unescape(title[1]) if title else "",
+                result=str(summary.get("result", by_totals)),
             )
     except (InputError, OSError, ValueError, KeyError, TypeError, RecursionError, OverflowError) as error:
-        return replace(found, headline=f"can't be read: {error}")
-    return found
+        return replace(listing, headline=f"can't be read: {error}")
+    return listing
 
 
 class Follower:
@@ -79,7 +84,11 @@ class Follower:
         self._beats = Tail(entry.beats) if entry.beats else None
 
     def read(self) -> bool:
-        """Take what is new; say whether a trial has begun or ended."""
+        """Feed a running test's new events into its live view; return whether the page needs a full update.
+
+        That is so if a run began, a trial began or ended, or the history became unreadable, which sets ``problem``
+        for good.
+        """
         if self.problem:
             return False
         try:
@@ -107,6 +116,10 @@ class Runs:
     """
 
     def __init__(self, folders: Sequence[Path], on_beat: Callable[[], None], on_news: Callable[[], None]) -> None:
+        """Prepare to list and follow the test runs in ``folders``, and those that commands have registered.
+
+        ``on_beat`` is called ten times a second during a run, and ``on_news`` when a run or a trial begins or ends.
+        """
         self.listings: dict[str, Listing] = {}
         self.followers: dict[str, Follower] = {}
         self.ended = ""
@@ -116,18 +129,19 @@ class Runs:
         self._searching = asyncio.Lock()
 
     async def run(self) -> None:
-        """Follow until this is cancelled."""
+        """Until cancelled, rescan for test runs when their directories change, and follow those that run."""
         before, searched = None, 0.0
         while True:
-            held = [follower.entry.beats for follower in self.followers.values()]
-            entries = [read_entry(path.with_suffix(".run")) for path in held if path]
-            now = stamp(*self._registers, *self._folders), entries
-            if now != before or time.monotonic() - searched > SEARCH_S:
-                before, searched = now, time.monotonic()
+            live_files = [follower.entry.beats for follower in self.followers.values()]
+            entries = [read_entry(path.with_suffix(".run")) for path in live_files if path]
+            fingerprint = stamp(*self._registers, *self._folders), entries
+            if fingerprint != before or time.monotonic() - searched > SEARCH_S:
+                before, searched = fingerprint, time.monotonic()
                 await self.search()
             await (self._follow(time.monotonic() + EVERY_S) if self.followers else asyncio.sleep(EVERY_S))
 
     async def _follow(self, until: float) -> None:
+        """Read the running tests' new events until the monotonic time ``until``, and have the page refreshed."""
         while time.monotonic() < until:
             if sum(follower.read() for follower in self.followers.values()):
                 self._on_news()
@@ -136,10 +150,10 @@ class Runs:
             await asyncio.sleep(BEAT_S / 10 if behind else BEAT_S)
 
     async def search(self) -> None:
-        """Look for runs now."""
+        """Rescan for test runs: refresh the list, follow those that are running, and notify the page."""
         async with self._searching:
-            found = await asyncio.to_thread(self._find)
-        self.listings = {run.entry.key: run for run in sorted(found, key=lambda run: -run.began)}
+            listings = await asyncio.to_thread(self._find)
+        self.listings = {run.entry.key: run for run in sorted(listings, key=lambda run: -run.began)}
         before = self.followers
         self.followers = {
             key: self.followers.get(key) or Follower(run.entry)
@@ -150,6 +164,7 @@ class Runs:
         self._on_news()
 
     def _find(self) -> list[Listing]:
+        """Return the listing of each test run in the directories and registers, rereading only runs that changed."""
         readable = [folder for folder in self._folders if os.access(folder, os.R_OK | os.X_OK)]
         entries = {path: Entry(path) for folder in readable for path in (folder, *folder.glob("*/"))}
         for register in self._registers:

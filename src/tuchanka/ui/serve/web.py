@@ -41,7 +41,7 @@ MOVED = "There is no such run: its directory may have been moved or removed. 'se
 
 
 def application(page: Page, comparisons: Comparisons, place: Place, token: str) -> ASGIApp:
-    """Return the page behind its guard."""
+    """Return the page's ASGI app, served below ``/token``; a request with a wrong token, host or origin gets 403."""
     answers = _Answers(page, comparisons)
     routes = [
         Route("/", answers.view),
@@ -90,6 +90,7 @@ class _Answers:
         return HTMLResponse(self._page.render("page", view=view, message=""))
 
     async def events(self, request: Request) -> Response:
+        """Stream the updated HTML parts of the requested view as server-sent events."""
         names = VIEWS[self._view_of(request)]
 
         async def stream() -> AsyncIterator[str]:
@@ -99,6 +100,7 @@ class _Answers:
         return StreamingResponse(stream(), media_type="text/event-stream")
 
     async def file(self, request: Request) -> Response:
+        """Serve a run's HTML report or one of its evidence files; any other path gets 404."""
         folder, name = self._folder_of(request.path_params["key"]).resolve(), request.path_params["file"]
         try:
             file = (folder / name).resolve()
@@ -110,6 +112,7 @@ class _Answers:
         return FileResponse(file, headers=OF_FILES, media_type="text/html" if name == REPORT else "text/plain")
 
     async def compare(self, request: Request) -> Response:
+        """Serve the report that compares the runs in the query; while it is being built, a page that reloads."""
         # The list has the newest first; the oldest is what the others are compared with.
         keys = list(dict.fromkeys(reversed(request.query_params.getlist("run"))))
         folders = [self._folder_of(key) for key in keys]
