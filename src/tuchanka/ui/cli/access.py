@@ -53,6 +53,7 @@ def _status(returned: int) -> int:
 
 
 def _config(lab: Lab) -> str:
+    """Return the text of an SSH client configuration for the lab's machines."""
     return secrets.client_config(lab.folder, lab.topology, lab.provider.inside([]))
 
 

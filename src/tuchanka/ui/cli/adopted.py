@@ -46,7 +46,10 @@ def choose_instance(topology: Topology, conninfo: str) -> tuple[Instance | None,
 
 
 def with_topology(context: typer.Context, conninfo: str, nodes: list[str] | None) -> tuple[str, list[str] | None]:
-    """Return the connection string and the values of ``--node``, with the addresses that the topology knows."""
+    """Complete ``conninfo`` and the ``--node`` values with an instance's addresses from ``--topology``.
+
+    Both are returned unchanged without a topology of servers, and get no addresses if ``conninfo`` names hosts.
+    """
     topology = load_server_topology(context)
     if topology is None:
         return conninfo, nodes

@@ -37,31 +37,31 @@ def anomalies(
     """
     if model not in MODELS:
         raise UnknownName("model", model, list(MODELS))
-    held = True
+    is_valid = True
     for path in [file for given in histories for file in _find_histories(given)]:
         with Console(stderr=True).status("reading the history") as status:
             history = read_history(path)
             status.update(f"checking {len(history.transactions):,} transactions")
-            found = Judge(history).check(model)
-        held &= not found
+            detected = Judge(history).check(model)
+        is_valid &= not detected
         if settings(context).json:
             data = {
                 "history": str(path),
                 "model": model,
-                "valid": not found,
-                "anomalies": [one.name for one in found],
+                "valid": not detected,
+                "anomalies": [anomaly.name for anomaly in detected],
                 "transactions": len(history.transactions),
-                "found": [as_data(history, one) for one in found],
+                "found": [as_data(history, anomaly) for anomaly in detected],
             }
             typer.echo(json.dumps(data))
             continue
         count = f"{len(history.transactions):,} transactions"
-        typer.echo(f"{printable(str(path))}: {count}, {model} {'is broken' if found else 'holds'}")
-        for one in found:
-            typer.echo("\n".join(folded(f"{one.words} ({one.name}{often(one.times)})")))
-            for line in example(history, one.example).lines():
+        typer.echo(f"{printable(str(path))}: {count}, {model} {'is broken' if detected else 'holds'}")
+        for anomaly in detected:
+            typer.echo("\n".join(folded(f"{anomaly.words} ({anomaly.name}{often(anomaly.times)})")))
+            for line in example(history, anomaly.example).lines():
                 typer.echo(f"  {line}")
-    if not held:
+    if not is_valid:
         raise typer.Exit(1)
 
 

@@ -59,10 +59,10 @@ def archive_status(
     The exit status is 1 if the archive has a problem.
     """
     deployment = open_as_deployed(call_of(context))
-    seen, failed = run(
+    statuses, failed = run(
         apart(*(archive.read_status(deployment, *pair) for pair in select_archived_instances(deployment, instance)))
     )
-    _print(context, [status for own in seen for status in own], failed, lists_backups=backups)
+    _print(context, [status for of_instance in statuses for status in of_instance], failed, lists_backups=backups)
 
 
 def _print(
@@ -89,10 +89,12 @@ def _print(
 
 
 def _name(status: ArchiveStatus) -> str:
+    """Return the instance's name for output; for a second archive repository, prefixed with that one's name."""
     return Repository(status.repository).qualify(status.instance)
 
 
 def _print_details(status: ArchiveStatus) -> None:
+    """Print an archive's path, size estimate, damaged backups, WAL gaps and problems."""
     name = _name(status)
     show(f"{name}: the archive is {status.path}")
     if estimate := status.estimate:
@@ -118,6 +120,7 @@ def _judge_backup(status: ArchiveStatus, backup: pgbackrest.Backup) -> str:
 
 
 def _table(seen: Sequence[ArchiveStatus]) -> Table:
+    """Tabulate each instance's WAL archive: the last and the waiting WAL, the backups, and the earliest PITR time."""
     table = make_table("instance", "primary", "last WAL", "waiting", "backups", "newest", "restores from")
     for status in seen:
         last, first = (status.serving[-1], status.serving[0]) if status.serving else (None, None)
@@ -157,15 +160,15 @@ def archive_backup(
     """
     # No lock is taken: a backup may take hours, and a node may have to be repaired meanwhile.
     deployment = open_as_deployed(call_of(context))
-    cluster, kept = select_archived_instances(deployment, instance)[0]
-    node = run(find_primary_node(deployment, cluster, kept))
+    cluster, chosen = select_archived_instances(deployment, instance)[0]
+    node = run(find_primary_node(deployment, cluster, chosen))
     kind: pgbackrest.Kind = "full" if full else "diff"
     if dry_run:
         planned = {"instance": instance, "by": node, "kind": kind}
         show_result(context, planned, f"would take a {kind} backup of {instance} on {node}")
         return
     with TerminalProgress() as progress:
-        made = run(archive.back_up(deployment, kept, node, kind, progress, repository))
+        made = run(archive.back_up(deployment, chosen, node, kind, progress, repository))
     sizes = f"{size(made.size)}, {size(made.stored)} stored"
     line = f"{instance}: {made.label} ({made.kind}), {sizes}, in {made.ended - made.begun} s"
     show_result(context, {"instance": instance, "by": node, **asdict(made)}, line)
@@ -180,15 +183,15 @@ def archive_begin(context: typer.Context, instance: OneInstance, dry_run: DryRun
     Example: [bold]tuchanka archive begin krogan2[/]
     """
     with lock_deployment(call_of(context)) as deployment:
-        cluster, kept = select_archived_instances(deployment, instance)[0]
-        primary = run(find_primary_node(deployment, cluster, kept))
+        cluster, chosen = select_archived_instances(deployment, instance)[0]
+        primary = run(find_primary_node(deployment, cluster, chosen))
         action = f"begin a new archive for {instance}; PITR can't reach the time before its first backup"
         if dry_run:
             show_result(context, {"instance": instance, "path": None}, f"would {action}")
             return
         sure(action, yes=yes)
         with TerminalProgress() as progress:
-            path = run(archive.begin_archive(deployment, kept, primary, progress))
+            path = run(archive.begin_archive(deployment, chosen, primary, progress))
     show_result(
         context,
         {"instance": instance, "path": path},
@@ -204,9 +207,9 @@ def archive_verify(context: typer.Context, instance: AnyInstance = None) -> None
     """
     deployment = open_as_deployed(call_of(context))
     with TerminalProgress() as progress:
-        found = run(archive.verify_archives(deployment, instance, progress))
-    seen, damaged, failed = found.seen, found.damaged, found.failed
-    for line in found.repaired:
+        result = run(archive.verify_archives(deployment, instance, progress))
+    statuses, damaged, failed = result.seen, result.damaged, result.failed
+    for line in result.repaired:
         typer.echo(line, err=True)
     if not settings(context).json:
         for name, lines in damaged.items():
@@ -216,7 +219,7 @@ def archive_verify(context: typer.Context, instance: AnyInstance = None) -> None
         show_json([{"instance": name, "damaged": lines} for name, lines in damaged.items()])
         tell(failed)
         raise typer.Exit(1)
-    _print(context, seen, failed)
+    _print(context, statuses, failed)
     if any(damaged.values()):
         raise typer.Exit(1)
 
@@ -273,14 +276,14 @@ def archive_restore(
         zone = deployment.topology.timezone
         target = make_target(at=at, position=lsn, latest=latest, timezone=zone, timeline=timeline)
         target = replace(target, backup=backup)
-        _, kept = select_archived_instances(deployment, instance)[0]
+        _, chosen = select_archived_instances(deployment, instance)[0]
         if aside is not None:
-            place = _aside(kept, aside)
+            place = _aside(chosen, aside)
             with deployment.folder.part_locked(f"{place.unit}-{place.node}", f"archive restore {instance} --aside"):
-                _restore_aside(context, deployment, kept, target, place, archive_path, dry_run=dry_run)
+                _restore_aside(context, deployment, chosen, target, place, archive_path, dry_run=dry_run)
         else:
             options = RecoveryOptions(archive_path, stop_clients, in_place)
-            _restore_all(context, deployment, kept, target, options, dry_run=dry_run, yes=yes)
+            _restore_all(context, deployment, chosen, target, options, dry_run=dry_run, yes=yes)
 
 
 def _aside(instance: Instance, words: str) -> Aside:
@@ -303,7 +306,10 @@ def _restore_aside(
     *,
     dry_run: bool,
 ) -> None:
-    """Run a PITR to a temporary server, and print how to use it; ``path`` selects another deployment's archive."""
+    """Run a PITR to ``target`` on the temporary server ``aside``, and print how to use it; or only print the plan.
+
+    ``path`` selects another deployment's archive.
+    """
     began = time.monotonic()
     if dry_run:
         with TerminalProgress() as progress:
@@ -387,10 +393,10 @@ def archive_discard(
     with lock_deployment(call_of(context)) as deployment:
         cluster = deployment.topology.cluster_with_instance(instance)
         cluster.node(node)
-        kept = cluster.instance(instance)
+        chosen = cluster.instance(instance)
         with TerminalProgress() as progress:
-            there = run(archive.discard_aside(deployment, kept, node, progress))
+            existed = run(archive.discard_aside(deployment, chosen, node, progress))
     if settings(context).json:
-        show_json({"instance": instance, "node": node, "discarded": there})
-    elif not there:
+        show_json({"instance": instance, "node": node, "discarded": existed})
+    elif not existed:
         show(f"{instance}: there is no temporary server on {node}")

@@ -361,6 +361,7 @@ def _carry_out(context: typer.Context, todo: Todo, folder: Path, *, plan: bool =
 
 
 async def _make(lab: Lab, clusters: tuple[Cluster, ...], progress: Progress) -> None:
+    """Create, install and set up the lab's machines for these clusters, and prepare the lab's provider."""
     await pipeline.setup(lab, clusters, progress)
     await lab.provider.prepare()
 
@@ -403,18 +404,18 @@ def patience(
         folder.mkdir(parents=True, exist_ok=True)
         run(interrupt_all(lab, chosen, chosen.instances[0], seed, times, kinds, wanted, folder, progress))
     interruptions = kept(folder)
-    found = shares(interruptions)
+    ranges = shares(interruptions)
     under = f", under a load of {wanted}" if wanted else ""
     subject = f"{cluster}, profile {lab.topology.profile}{under}"
-    write_atomically(folder / "patience.svg", patience_chart(found, subject))
+    write_atomically(folder / "patience.svg", patience_chart(ranges, subject))
     if settings(context).json:
-        show_json([asdict(one) for one in found])
+        show_json([asdict(row) for row in ranges])
         return
     table = make_table("interruption", "lasted", "times", "failover or reset", "95 % interval", "write downtime")
-    for one in found:
-        span, interval = f"{one.least:g} to {one.most:g} s", f"{100 * one.low:.0f} to {100 * one.high:.0f} %"
-        share, away = f"{one.reacted} ({100 * one.share:.0f} %)", "-" if one.away is None else f"{one.away:.1f} s"
-        table.add_row(one.kind, span, str(one.count), share, interval, away)
+    for row in ranges:
+        span, interval = f"{row.least:g} to {row.most:g} s", f"{100 * row.low:.0f} to {100 * row.high:.0f} %"
+        share, downtime = f"{row.reacted} ({100 * row.share:.0f} %)", "-" if row.away is None else f"{row.away:.1f} s"
+        table.add_row(row.kind, span, str(row.count), share, interval, downtime)
     show(table)
     for line in limit_lines(interruptions):
         show(line)

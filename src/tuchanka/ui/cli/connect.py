@@ -61,20 +61,20 @@ def uri(
     """
     topology = with_recorded_factors(load_topology(call_of(context))[0])
     cluster = topology.cluster_with_instance(instance)
-    found = cluster.instance(instance)
-    if read and not replica and found.has_vip and not found.standby_vips:
+    chosen = cluster.instance(instance)
+    if read and not replica and chosen.has_vip and not chosen.standby_vips:
         raise InputError("has no standby VIP", where=instance, hint="omit --read, or add standby_vips")
-    bypass = find_unpooled_endpoint(topology, found)
-    endpoint = bypass if unpooled else find_endpoint(topology, found)
+    bypass = find_unpooled_endpoint(topology, chosen)
+    endpoint = bypass if unpooled else find_endpoint(topology, chosen)
     attributes = endpoint.attributes
     if replica:
         _, host = replace(topology, clusters=(cluster,)).find_replica(replica)
-        read, endpoint, attributes = True, Endpoint("hosts", (host,), found.port), "any"
-    elif read and found.standby_vips:
-        endpoint, attributes = Endpoint("vip", found.standby_vips[:1], found.port), "any"
+        read, endpoint, attributes = True, Endpoint("hosts", (host,), chosen.port), "any"
+    elif read and chosen.standby_vips:
+        endpoint, attributes = Endpoint("vip", chosen.standby_vips[:1], chosen.port), "any"
     elif read:
         endpoint, attributes = (
-            Endpoint("hosts", list_nodes(topology, found).hosts[::-1], found.port),
+            Endpoint("hosts", list_nodes(topology, chosen).hosts[::-1], chosen.port),
             "prefer-standby",
         )
     state = _open_state(call_of(context), topology)
@@ -82,13 +82,13 @@ def uri(
     hosts = endpoint.addresses if is_plain or names is False else list_hosts(topology, endpoint)
 
     def tls(reached: Endpoint) -> dict[str, str]:
-        if is_plain and found.ssl != "required":
+        if is_plain and chosen.ssl != "required":
             return {}
-        return choose_tls(topology, found, reached, _find_authority(state))
+        return choose_tls(topology, chosen, reached, _find_authority(state))
 
     place = Place(",".join(hosts), endpoint.port, database, user, attributes, tls(endpoint))
     unpooled_uri = place.libpq if read else replace(place, port=bypass.port, tls=tls(bypass)).libpq
-    timeout = find_client_timeout(topology, cluster) if found.synchronous and not read else None
+    timeout = find_client_timeout(topology, cluster) if chosen.synchronous and not read else None
     if settings(context).json:
         show_json(
             {
@@ -112,12 +112,12 @@ def uri(
             typer.echo(TLS_ADVICE[place.tls["sslmode"]], err=True)
         if timeout:
             typer.echo(describe_client_timeout(timeout), err=True)
-        if problem := find_role_problem(found, endpoint, user):
+        if problem := find_role_problem(chosen, endpoint, user):
             typer.echo(f"{problem}: name your application's role with --user", err=True)
 
 
 def _open_state(call: Call, topology: Topology) -> StateFolder:
-    """Return this user's copy of the deployment's state; no machine is asked."""
+    """Return this user's local state directory of the deployment (secrets, markers), without contacting a machine."""
     return folder_of(topology) if topology.environment.shares_state else StateFolder(locate_lab(call))
 
 
@@ -140,10 +140,10 @@ def psql(
     """
     deployment = open_as_deployed(call_of(context))
     cluster = deployment.topology.cluster_with_instance(instance)
-    found = cluster.instance(instance)
-    node = deployment.machine(run(find_primary_node(deployment, cluster, found)))
+    chosen = cluster.instance(instance)
+    node = deployment.machine(run(find_primary_node(deployment, cluster, chosen)))
     words = (arguments or [])[1:] if (arguments or [])[:1] == ["--"] else arguments or []
-    there = [
+    command = [
         *AS_POSTGRES.split(),
         "env",
         "-C",
@@ -151,9 +151,9 @@ def psql(
         f"HOME={PATHS.home}",
         "psql",
         "-p",
-        str(found.port),
+        str(chosen.port),
         *words,
     ]
     environment = {**ENVIRONMENT, "TERM": os.environ.get("TERM", "dumb")}
-    status = subprocess.run(run(node.command(there)), env=environment, check=False).returncode
+    status = subprocess.run(run(node.command(command)), env=environment, check=False).returncode
     raise typer.Exit(status if status >= 0 else 128 - status)

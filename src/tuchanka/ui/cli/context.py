@@ -26,6 +26,7 @@ class TerminalFrontend(Frontend):
     """Prints on standard error, and asks at the terminal unless ``--yes`` was given."""
 
     def __init__(self, *, yes: bool, reword: Callable[[str], str] = str) -> None:
+        """With ``yes``, confirmations are not asked for; ``reword`` adapts the commands that warnings suggest."""
         self._yes, self._reword = yes, reword
 
     def show_progress(self) -> AbstractContextManager[Progress]:
@@ -53,7 +54,10 @@ class TerminalFrontend(Frontend):
 
 
 def call_of(context: typer.Context, *, yes: bool = False) -> Call:
-    """Return the running command's call, with the terminal as its frontend; ``yes`` answers its questions."""
+    """Return the ``Call`` (global options and state) of this command for the API, set up to talk to the terminal.
+
+    ``yes`` answers its confirmations. The first use also chooses a default lab, and allows for slow machines.
+    """
     call = settings(context)
     call.lock_name = context.info_name or ""
     is_first = not isinstance(call.frontend, TerminalFrontend)

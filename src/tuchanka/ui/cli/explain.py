@@ -62,12 +62,12 @@ def explain(
     folder = run or _latest()
     trials = read_report([folder], folder, journal_rules()).trials
     chosen = _choose(trials, trial)
-    told = story(chosen)
+    account = story(chosen)
     if settings(context).json:
-        show_json({"trial": chosen.own, **asdict(told)})
+        show_json({"trial": chosen.own, **asdict(account)})
     else:
         show(Text(f"Trial {chosen.own} of {folder}: {title(chosen.verdict)}", "bold"))
-        _show(told)
+        _show(account)
 
 
 async def _examine(deployment: Deployment, instance: str, since: float) -> tuple[list[Loss], PairState | None]:
@@ -104,7 +104,11 @@ def _explain_failovers(context: typer.Context, since: float) -> None:
 
 
 def _show_consequences(instance: str, losses: list[Loss], pair: PairState | None) -> None:
-    """Print the commits that a failover removed, as lost or as never acknowledged, and a synchronous pair's state."""
+    """Print the commits that a failover removed, and the state of a synchronous two-node cluster (``pair``).
+
+    They count as lost if the instance is no such pair, or their node may have acknowledged commits without its
+    standby.
+    """
     for loss in losses:
         where = f"{loss.amount}; their WAL is in {loss.directory} on {loss.node}"
         if pair is None or loss.node in pair.sole:
@@ -131,10 +135,11 @@ def _failover_story(instance: str, points: Mapping[str, Entry], began: float) ->
 
 
 def _latest() -> Path:
-    found = sorted(REPORTS.glob(f"*/{FILE}"), key=lambda file: file.stat().st_mtime)
-    if not found:
+    """Return the directory of the test run whose history was written last; raise ``InputError`` if there is none."""
+    histories = sorted(REPORTS.glob(f"*/{FILE}"), key=lambda file: file.stat().st_mtime)
+    if not histories:
         raise InputError("there is no run here", where=str(REPORTS), hint="pass a run's directory as --run")
-    return found[-1].parent
+    return histories[-1].parent
 
 
 def _choose(trials: tuple[ReportedTrial, ...], number: int | None) -> ReportedTrial:

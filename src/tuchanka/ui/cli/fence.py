@@ -71,11 +71,11 @@ def _fence(context: typer.Context, deployment: Deployment, node: str, *, yes: bo
     plan = run(fencing.plan_fencing(deployment, cluster, node))
     sure(f"fence {node}{_cost(deployment, plan.primaries, node)}", yes=yes)
     with TerminalProgress() as progress:
-        seen, stopped = run(fencing.fence_node(deployment, cluster, node, plan, progress))
+        record, stopped = run(fencing.fence_node(deployment, cluster, node, plan, progress))
     show_result(
         context,
-        {"node": node, "by": plan.by, "stopped": stopped, "fencing": _as_data(seen)},
-        _words(node, seen, stopped),
+        {"node": node, "by": plan.by, "stopped": stopped, "fencing": _as_data(record)},
+        _words(node, record, stopped),
         f"run 'tuchanka restore {node}' to bring the node back",
     )
     return stopped is None or bool(stopped)

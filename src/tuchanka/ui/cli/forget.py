@@ -21,17 +21,23 @@ def forget(
 ) -> None:
     """Delete the data directories and lab machines that [bold]apply --prune[/] has set aside (alias: purge)."""
     with lock_deployment(call_of(context)) as deployment:
-        found = run(kept.find_leftovers(deployment))
+        leftovers = run(kept.find_leftovers(deployment))
         if settings(context).json:
-            copies = [{"machine": one.machine, "folder": one.folder, "bytes": one.size_bytes} for one in found.copies]
-            show_json({"copies": copies, "machines": found.machines, "not_asked": [*map(str, found.silent)]})
+            copies = [
+                {"machine": copy.machine, "folder": copy.folder, "bytes": copy.size_bytes}
+                for copy in leftovers.copies
+            ]
+            show_json({"copies": copies, "machines": leftovers.machines, "not_asked": [*map(str, leftovers.silent)]})
         else:
-            lines = [f"{one.machine}: {one.folder} ({size(one.size_bytes)})" for one in found.copies]
-            lines += (f"{name}: the whole machine" for name in found.machines)
-            for line in (*(lines or ["nothing is kept aside"]), *(f"not checked: {error}" for error in found.silent)):
+            lines = [f"{copy.machine}: {copy.folder} ({size(copy.size_bytes)})" for copy in leftovers.copies]
+            lines += (f"{name}: the whole machine" for name in leftovers.machines)
+            for line in (
+                *(lines or ["nothing is kept aside"]),
+                *(f"not checked: {error}" for error in leftovers.silent),
+            ):
                 show(line)
         if not dry_run:
-            if found.copies or found.machines:
+            if leftovers.copies or leftovers.machines:
                 sure("delete the listed data permanently", yes=yes)
             with TerminalProgress() as progress:
-                run(kept.delete_leftovers(deployment, found, progress))
+                run(kept.delete_leftovers(deployment, leftovers, progress))

@@ -86,6 +86,7 @@ def timing(
 
 
 def _read_recoveries(context: typer.Context) -> dict[str, dict[str, CrashRecovery | None]]:
+    """Ask the servers, and return instance → node → its predicted crash recovery; ``None`` if it doesn't answer."""
     deployment = open_as_deployed(replace(call_of(context), command="status"))  # it needs the same access
     instances = (instance for cluster in deployment.topology.clusters for instance in cluster.instances)
     return {instance.name: run(read_recoveries(deployment, instance)) for instance in instances}
@@ -103,7 +104,10 @@ def _dump_rule(result: RuleResult) -> dict[str, Any]:
 
 
 def as_data(sheet: TimingSheet) -> dict[str, Any]:
-    """Return the timeouts, rule results and predicted outages of a timing sheet as the data of ``--json``."""
+    """Return the timeouts, rule results and predicted outages of ``tuchanka timing`` as the data of ``--json``.
+
+    ``stock`` has the predictions for Pacemaker without tuchanka's additions.
+    """
     return {
         "timing": sheet.values,
         "rules": [*map(_dump_rule, sheet.rules)],
@@ -117,11 +121,17 @@ def as_data(sheet: TimingSheet) -> dict[str, Any]:
 
 
 def _seconds(predictions: Mapping[str, Prediction]) -> dict[str, dict[str, float]]:
-    return {fault: {phase.name: phase.seconds for phase in found.phases} for fault, found in predictions.items()}
+    """Return fault → failover phase → its predicted seconds."""
+    return {
+        fault: {phase.name: phase.seconds for phase in prediction.phases} for fault, prediction in predictions.items()
+    }
 
 
 def tables(sheet: TimingSheet) -> tuple[Table, ...]:
-    """Return the tables of ``tuchanka timing``: timeouts, rules, and any predicted phases and outages."""
+    """Return the tables of ``tuchanka timing``: timeouts, rules, and any predicted phases and outages.
+
+    The column "stock" has the outages of Pacemaker without tuchanka's additions.
+    """
     values = Table(sheet.word, "value", title=f"{', '.join(sheet.clusters)}: {sheet.title}", title_justify="left")
     for row in sheet.shown.items():
         values.add_row(*row)
@@ -139,11 +149,12 @@ def tables(sheet: TimingSheet) -> tuple[Table, ...]:
 
 
 def _rules(results: tuple[RuleResult, ...]) -> Table:
-    kept = Table("rule", "holds", "figures", "source", title="rules", title_justify="left")
+    """Tabulate the rules that the cluster's timeouts must satisfy, and whether each holds."""
+    table = Table("rule", "holds", "figures", "source", title="rules", title_justify="left")
     for result in results:
         holds = "yes" if result.holds else Text("no", "bold red")
-        kept.add_row(result.name, holds, result.text, Text(result.source, "dim"))
-    return kept
+        table.add_row(result.name, holds, result.text, Text(result.source, "dim"))
+    return table
 
 
 def _phases(prediction: Prediction) -> Table:

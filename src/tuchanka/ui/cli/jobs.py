@@ -42,13 +42,13 @@ def jobs(
         return await look(primary, kept.port, kept.name, ZoneInfo(deployment.topology.timezone))
 
     answers, failed = run(apart(*(one(*which) for which in chosen)))
-    found = [job for answer in answers for job in answer]
+    statuses = [job for answer in answers for job in answer]
     if settings(context).json and (answers or not failed):
-        show_json([asdict(job) for job in found])
+        show_json([asdict(job) for job in statuses])
     elif answers:
-        _show(found)
+        _show(statuses)
     tell(failed)
-    if any(job.failed or job.missed or job.problem for job in found):
+    if any(job.failed or job.missed or job.problem for job in statuses):
         raise typer.Exit(1)
 
 
@@ -73,6 +73,7 @@ def _chosen(deployment: Deployment, name: str | None) -> list[tuple[Cluster, Ins
 
 
 def _show(found: list[JobStatus]) -> None:
+    """Print a table of pg_cron jobs, with their failures (count and latest message) and their missed runs."""
     table = make_table("instance", "job", "database", "schedule", "runs", "last", "failed", "missed")
     for job in found:
         missed = f"{len(job.missed)}, last at {job.missed[-1]:%H:%M:%S}" if job.missed else job.problem or "none"

@@ -34,7 +34,7 @@ def can_use_only_lab(command: str, options: Mapping[str, object], *, has_termina
 
 
 def _starts_from_pair(call: Call, options: Mapping[str, object]) -> bool:
-    """Return whether the command is ``demo`` or ``topology``, and has neither a topology file nor an existing lab."""
+    """Whether to default to the two-node example: for ``demo`` or ``topology`` without a topology file or a lab."""
     if call.topology or call.command not in {"demo", "topology"} or options.get("diff") or options.get("host"):
         return False
     return not StateFolder(call.lab or DEFAULT_ROOT / (PAIR_LAB if call.command == "demo" else BUILT_IN_LAB)).exists

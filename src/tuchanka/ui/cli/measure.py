@@ -59,6 +59,7 @@ class Terminal:
     """Prints lines, and on a terminal below them how it is just now. A terminal that hangs holds nothing up."""
 
     def __init__(self, *, errors: bool, live: bool = True) -> None:
+        """Print to stderr if ``errors``, else to stdout; ``live`` allows a temporary status line on a terminal."""
         stream = sys.stderr if errors else sys.stdout
         self._live = live and stream.isatty()
         self._lines = Lines(stream.fileno(), broken=lambda: None)
@@ -256,7 +257,12 @@ def as_node(text: str) -> tuple[str, Target]:
 
 
 async def run_session(session: Session, rounds: Rounds, about: About, work: Work | None, folder: Path) -> None:
-    """Run the measurement; a signal ends it cleanly, and another skips the final count of lost commits."""
+    """Run and record a measurement in ``folder``, with signal handlers that end it in stages.
+
+    While ``--heal`` is still due, the first signal only ends the rounds. Otherwise a signal stops the session, and a
+    further signal skips the final count of lost commits. ``about`` describes the server; ``work`` is an optional
+    workload.
+    """
     loop = asyncio.get_running_loop()
 
     def end() -> None:

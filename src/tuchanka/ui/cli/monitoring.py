@@ -50,11 +50,11 @@ async def _figures(watching: ClusterWatch, *, once: bool = True) -> tuple[Metric
     Unless ``once``, a doubtful problem is observed again; Prometheus itself waits to see whether a problem lasts.
     """
     try:
-        seen = await (watching.look() if once else watching.look_twice())
-        states = tuple(zip(watching.chosen, seen.states, strict=True))
+        observation = await (watching.look() if once else watching.look_twice())
+        states = tuple(zip(watching.chosen, observation.states, strict=True))
         outlooks = (measure_outlooks(cluster, watching.get_outlooks(cluster)) for cluster in watching.chosen)
         return (
-            *measure_clusters(states, seen.found, await stuck_jobs(watching.deployment, states)),
+            *measure_clusters(states, observation.found, await stuck_jobs(watching.deployment, states)),
             *chain(*outlooks),
         )
     except UNREADABLE as error:
@@ -98,21 +98,21 @@ def alarms(context: typer.Context, clusters: Clusters = None) -> None:
     The exit status is 1 if an alarm is active.
     """
     watching = watch_clusters(call_of(context), clusters)
-    found = [one for one in judge_alarms(run(_figures(watching, once=False))) if one.on]
-    why = [[*map(watching.here, alarm.causes)] for alarm in found]
+    active = [entry for entry in judge_alarms(run(_figures(watching, once=False))) if entry.on]
+    why = [[*map(watching.here, alarm.causes)] for alarm in active]
     if settings(context).json:
-        show_json([{**_dump_alarm(judged), "why": lines} for judged, lines in zip(found, why, strict=True)])
-    elif not found:
+        show_json([{**_dump_alarm(judged), "why": lines} for judged, lines in zip(active, why, strict=True)])
+    elif not active:
         show("no alarm is raised")
     else:
         table = Table(box=None, padding=(0, 1), show_header=False)
-        for one, lines in zip(found, why, strict=True):
-            severity = Text(one.alarm.severity, COLOURS[one.alarm.severity])
-            says, hint = "\n".join((one.headline, *lines)), one.remedy
+        for entry, lines in zip(active, why, strict=True):
+            severity = Text(entry.alarm.severity, COLOURS[entry.alarm.severity])
+            says, hint = "\n".join((entry.headline, *lines)), entry.remedy
             texts = (Text(worded(settings(context), text), style) for text, style in ((says, ""), (hint, "dim")))
-            table.add_row(severity, one.cluster, *texts)
+            table.add_row(severity, entry.cluster, *texts)
         show(table)
-    if found:
+    if active:
         raise typer.Exit(1)
 
 

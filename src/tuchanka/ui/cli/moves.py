@@ -106,34 +106,34 @@ def move_status(context: typer.Context) -> None:
     The exit status is 1 if a copy has to be restarted.
     """
     deployment = open_as_deployed(call_of(context))
-    seen = [run(engine.standing(deployment, move)) for move in record.read_all(deployment.path)]
+    statuses = [run(engine.standing(deployment, move)) for move in record.read_all(deployment.path)]
     if settings(context).json:
-        show_json([asdict(standing) for standing in seen])
-    elif not seen:
+        show_json([asdict(status) for status in statuses])
+    elif not statuses:
         show("nothing is being moved")
     else:
         table = make_table("move", "serves", "follows", "state", "copied", "behind", "lag")
-        for standing in seen:
-            state = Text(standing.wrong, "red") if standing.wrong else standing.move.state
-            copied = f"{standing.tables - standing.left} of {standing.tables} tables"
+        for status in statuses:
+            state = Text(status.wrong, "red") if status.wrong else status.move.state
+            copied = f"{status.tables - status.left} of {status.tables} tables"
             delay = (
                 ""
-                if standing.left or standing.wrong
-                else f"{standing.delay_s:.3f} s"
-                if standing.delay_s is not None
+                if status.left or status.wrong
+                else f"{status.delay_s:.3f} s"
+                if status.delay_s is not None
                 else "> 5 s"
             )
             table.add_row(
-                standing.move.name,
-                standing.move.serving,
-                standing.move.following,
+                status.move.name,
+                status.move.serving,
+                status.move.following,
                 state,
                 copied,
-                size(standing.behind),
+                size(status.behind),
                 delay,
             )
         show(table)
-    if any(standing.wrong for standing in seen):
+    if any(status.wrong for status in statuses):
         raise typer.Exit(1)
 
 

@@ -39,10 +39,10 @@ class Globals(Call):
 
 
 def called() -> str:
-    """Return the program as it can be typed here: its name, or where that isn't found its path."""
+    """Return how the user can invoke this program in a shell: ``tuchanka`` if it is on PATH, otherwise its path."""
     program = Path(sys.argv[0])
-    found = shutil.which("tuchanka")
-    if program.name != "tuchanka" or not program.exists() or (found and program.samefile(found)):
+    on_path = shutil.which("tuchanka")
+    if program.name != "tuchanka" or not program.exists() or (on_path and program.samefile(on_path)):
         return "tuchanka"
     program = program.absolute()
     return shlex.quote(str(program.relative_to(Path.cwd()) if program.is_relative_to(Path.cwd()) else program))
@@ -55,9 +55,10 @@ def deployment_options(ours: Globals) -> str:
 
 
 def worded(ours: Globals, text: str) -> str:
-    """Return a text as it holds here.
+    """Adapt a message to this invocation, so that the commands which it suggests in single quotes can be pasted.
 
-    Each command that it suggests (in single quotes) has these options, and each page of the manual its place.
+    They get the program's path and the ``--lab`` and ``--topology`` of ``ours``; those that an adopted cluster lacks
+    are rewritten. References to ``docs/`` get the manual's location.
     """
 
     def complete(found: re.Match[str]) -> str:
@@ -71,13 +72,13 @@ def worded(ours: Globals, text: str) -> str:
 
 
 def settings(context: typer.Context) -> Globals:
-    """Return the program's own options."""
-    found: Globals = context.obj
-    return found
+    """Return the global options of this invocation, such as ``--lab``, ``--topology`` and ``--json``."""
+    options: Globals = context.obj
+    return options
 
 
 def seconds_of(text: str) -> float:
-    """Read ``90``, ``90s``, ``20m``, ``1h30m``: seconds.
+    """Parse a positive duration such as ``90``, ``90s``, ``20m`` or ``1h30m`` into seconds.
 
     Raises:
         InputError: it isn't a time.
@@ -91,7 +92,7 @@ def seconds_of(text: str) -> float:
 
 
 def moment_of(text: str, now: float) -> float:
-    """Read how long ago, or a date with a time of this host's zone: seconds since 1970.
+    """Parse ``--since``, an age such as ``2h`` before ``now`` or an ISO date in local time, into a Unix time.
 
     Raises:
         InputError: it is neither.

@@ -18,6 +18,7 @@ from tuchanka.node.postgres.work_unit import limit_rate, parse_rate
 
 
 def _limit_rate(context: typer.Context, text: str | None) -> None:
+    """Apply ``--max-rate``, if given, as the limit on data transfers until the command ends."""
     if text is not None:
         context.with_resource(limit_rate(parse_rate(text)))
 
@@ -60,7 +61,7 @@ class TerminalProgress:
 
     @contextmanager
     def step(self, stage: str, node: str = "") -> Iterator[Note]:
-        """Show one step."""
+        """Show a spinner during the block, then its result and duration; yield a function that sets its note."""
         began = time.monotonic()
         task = self.bars.add_task(stage, stage=stage, node=node, note="", total=None)
         notes = [""]

@@ -32,12 +32,12 @@ def ready(
     """
     nodes = tuple(map(as_node, node or ()))
     if topology := load_server_topology(context):
-        found = check_servers(context, topology, conninfo, nodes)
+        readiness = check_servers(context, topology, conninfo, nodes)
     else:
         target = Target.of(conninfo)
-        found = asyncio.run(look(nodes or target.every()))
-    show_result(context, {**dump_state(found), "ready": found.holds}, *lines(found))
-    if not found.holds:
+        readiness = asyncio.run(look(nodes or target.every()))
+    show_result(context, {**dump_state(readiness), "ready": readiness.holds}, *lines(readiness))
+    if not readiness.holds:
         raise typer.Exit(1)
 
 
@@ -73,5 +73,6 @@ def _also(found: Readiness, name: str) -> str:
 
 
 def _details(one: Standby) -> str:
+    """Return the suffix of a ready standby's line: its lag in bytes and its sync state, as far as known."""
     behind = "" if one.behind is None else f", {one.behind:,} bytes behind"
     return behind + (f", {one.sync}" if one.sync else "")

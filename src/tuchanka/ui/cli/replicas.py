@@ -24,8 +24,8 @@ def replicas(context: typer.Context) -> None:
     call = call_of(context)
     deployment = open_as_described(call)
     with call.frontend.show_progress() as progress, progress.step("ask", "replicas"):
-        found = run(together(*(read_reports(deployment, replica.name) for replica in deployment.topology.replicas)))
-    reports = [report for own in found for report in own]
+        answers = run(together(*(read_reports(deployment, replica.name) for replica in deployment.topology.replicas)))
+    reports = [report for answer in answers for report in answer]
     wrong = [report for report in reports if report.state != "following"]
     if settings(context).json:
         show_json([*map(asdict, reports)])

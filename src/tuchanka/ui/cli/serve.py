@@ -89,7 +89,11 @@ def serve(
 
 
 def _deployment(context: typer.Context, names: list[str] | None) -> tuple[StateFolder, Callable[[], Opened]]:
-    """Return the state folder, and what opens the deployment; a lab need not be there yet."""
+    """Return the state directory, and a function that opens the deployment later; a lab need not exist yet.
+
+    The function returns the deployment, the clusters to watch (``names``), and the factor that stretches their
+    timeouts.
+    """
     topology, _ = load_topology(call_of(context))
     chosen = select_clusters(topology, names)
     if topology.on_servers:

@@ -59,7 +59,7 @@ class _StatusOutput(Output):
             show(service_table(seen.services))
 
     def _adapt(self, finding: Finding) -> Finding:
-        """Drop the advice of a command that an adopted cluster does not have."""
+        """Return a finding without the suggested commands that don't work on an adopted (pre-existing) cluster."""
         adapt = partial(by_hand, managed=self.options.managed) if self.options.adopted else str
         command = quote_command(finding.remedy)
         return replace(finding, hint=adapt(finding.hint), remedy=finding.remedy if adapt(command) == command else ())

@@ -168,6 +168,7 @@ def _wrap_script(option: str, script: str, *, as_json: bool) -> Command | None:
 
 
 def _check_plan(plan: TrialPlan, application: Application | None) -> None:
+    """Raise ``InputError`` if the options of ``tuchanka try`` conflict, or its command is not an executable."""
     if plan.keys and not application:
         raise InputError("--keys needs --client or --probe", hint="to check the data of a command, use --check")
     if plan.strikes and not application:
@@ -198,7 +199,7 @@ class _StatusLine:
     terminal: Terminal
 
     def say(self, line: str) -> None:
-        """Drop a line about the heartbeat; the report has its figures."""
+        """Discard a progress line about the test writes: ``tuchanka try`` has their figures only in its report."""
 
     def show(self, status: str) -> None:
         """Show a temporary status line on the terminal."""
@@ -255,7 +256,7 @@ class _Runner:
         return TrialResult(plan.fault.name, report.trials[0], is_applicable, has_check=bool(plan.check))
 
     async def _can_finish(self, limit_s: float) -> bool:
-        """Return whether the client exits cleanly within ``limit_s`` on a second pair, while the heartbeat runs."""
+        """Rerun the user's client on new servers without a fault; return whether it exits with 0 in ``limit_s``."""
         if self.application is None:
             return False
         async with run_servers(self.programs, self.options) as servers:
@@ -275,6 +276,7 @@ class _Runner:
         pair.submit(pair.servers.complete_setup()).result()
 
     def _describe_session(self, servers: Servers, plan: TrialPlan) -> MeasureOptions:
+        """Return the options for measuring one simulated fault on the throwaway ``servers`` of ``tuchanka try``."""
         return MeasureOptions(
             # Without an application, the heartbeat takes its place.
             target=Target.of(servers.heartbeat_conninfo if self.application or plan.command else servers.url),

@@ -75,6 +75,7 @@ def update(
 def _show_update(
     cluster: str, planned: Mapping[str, Sequence[Change]], gaps: Mapping[str, Gap], *, dry_run: bool
 ) -> None:
+    """Print a rolling update's package changes by node for a dry run, or else each instance's outage (``gaps``)."""
     if not planned:
         show(f"{cluster}: every package is up to date")
     elif dry_run:

@@ -91,6 +91,7 @@ def _report(context: typer.Context, servers: Deployment) -> None:
 
 
 def _table(found: Sequence[NodeWatchdog], silent: Sequence[str]) -> Table:
+    """Tabulate each node's watchdog and factor (reset delay / timeout); the ``silent`` nodes gave no answer."""
     table = Table("node", "watchdog", "factor", "basis", "last measured")
     for watchdog in found:
         measured = f"{watchdog.measurement.summary}, {watchdog.measurement.date}" if watchdog.measurement else ""
