@@ -48,6 +48,7 @@ def seen(
 
 
 def _machine(cluster: Cluster, node: Node, state: ClusterState) -> MachineBox:
+    """Return the diagram's box for a node as observed: its condition, servers, VIPs, fencing device and links."""
     seen_node = state.node(node.name)
     note, tone = _condition(seen_node, watchdog=cluster.fencing.watchdog)
     if not note and state.coordinator == node.name:

@@ -24,7 +24,7 @@ ADDRESSES = ("ip", "ipaddr")
 
 
 def planned(topology: Topology, cluster: Cluster) -> Picture:
-    """Return the picture of a healthy cluster, before anything has ever happened to it."""
+    """Return the diagram of a healthy cluster as the topology describes it, each primary on its preferred node."""
     machines = {node.name: _machine(cluster, node) for node in cluster.nodes}
     return Picture(
         title=cluster.name,
@@ -45,23 +45,23 @@ def planned(topology: Topology, cluster: Cluster) -> Picture:
 
 
 def fenced_by(cluster: Cluster) -> str:
-    """Return how nodes are fenced, to go on with a caption; nothing where it is by their watchdogs, as by default."""
+    """Return a caption's suffix that lists the fencing levels; empty if the cluster has no fencing device."""
     return f"; fenced by {', then by '.join(cluster.fencing.levels)}" if cluster.fencing.device else ""
 
 
 def device(cluster: Cluster, node: Node) -> DeviceTag | None:
-    """Return what switches a node off: its BMC, or an agent and its address, where the parameters have one."""
-    its = cluster.fencing.device_of(node.name)
-    if its is None:
+    """Return the diagram's label of a node's fencing device: its BMC, or agent and address; ``None`` without one."""
+    fencing_device = cluster.fencing.device_of(node.name)
+    if fencing_device is None:
         return None
     if node.bmc:
         return DeviceTag(f"BMC {node.bmc}")
-    address = next((its.parameters[key] for key in ADDRESSES if key in its.parameters), "")
-    return DeviceTag(f"{its.agent} {address}".rstrip())
+    address = next((fencing_device.parameters[key] for key in ADDRESSES if key in fencing_device.parameters), "")
+    return DeviceTag(f"{fencing_device.agent} {address}".rstrip())
 
 
 def tag_networks(machine: AnyMachine, seen: Sequence[LinkState] = ()) -> tuple[NetworkTag, ...]:
-    """Return the links of a machine with two networks, each with its state if that was seen."""
+    """Return a diagram's labels of a machine's two network links, with any state in ``seen``; none if it has one."""
     if not find_second_address(machine):
         return ()
     problems, tags = {link.network: link.problem for link in seen}, []
@@ -76,9 +76,12 @@ def tag_networks(machine: AnyMachine, seen: Sequence[LinkState] = ()) -> tuple[N
 def sites(
     topology: Topology, cluster: Cluster, machines: dict[str, MachineBox], witness_note: str = ""
 ) -> tuple[SiteBox, ...]:
-    """Return the sites that have machines of the cluster, its witness or services, in the order of the topology."""
+    """Return a diagram's box for each site with the cluster's nodes, witness or replicas, or a service machine.
+
+    ``machines`` has the nodes' boxes by name; ``witness_note`` replaces the default text in the witness's box.
+    """
     witness = topology.witness if cluster.witness else None
-    found = []
+    boxes = []
     for site in topology.sites:
         inside = tuple(machines[node.name] for node in cluster.nodes if node.site == site.name)
         voter = None
@@ -90,19 +93,21 @@ def sites(
                 networks=tag_networks(witness),
             )
         services = tuple(
-            MachineBox(one.name, str(one.address), note=f"runs {', '.join(one.runs) or 'nothing'}")
-            for one in topology.services
-            if one.site == site.name
+            MachineBox(host.name, str(host.address), note=f"runs {', '.join(host.runs) or 'nothing'}")
+            for host in topology.services
+            if host.site == site.name
         )
         replicas = (replica for replica in cluster.replicas if replica.site == site.name)
-        services += tuple(MachineBox(own.name, str(own.address), note="replica, without a vote") for own in replicas)
+        services += tuple(
+            MachineBox(copy.name, str(copy.address), note="replica, without a vote") for copy in replicas
+        )
         if inside or voter or services:
-            found.append(SiteBox(site.name, site.description, inside, voter, services))
-    return tuple(found)
+            boxes.append(SiteBox(site.name, site.description, inside, voter, services))
+    return tuple(boxes)
 
 
 def kinds(cluster: Cluster, instance: Instance) -> dict[str, Kind]:
-    """Return standby → the sync_state it has while all of them stream and the primary is at home.
+    """Return standby → its sync_state while all standbys stream and the primary is on its preferred (home) node.
 
     Source: PostgreSQL, pg_stat_replication: with FIRST the first ``count`` of the list are ``sync`` and the rest
     ``potential``; with ANY all are ``quorum``.
@@ -120,6 +125,7 @@ def kinds(cluster: Cluster, instance: Instance) -> dict[str, Kind]:
 
 
 def _machine(cluster: Cluster, node: Node) -> MachineBox:
+    """Return the diagram's box for a node of a healthy cluster, with its servers, VIPs and fencing device."""
     copies = tuple(
         CopyBox(
             instance.name,
@@ -135,7 +141,10 @@ def _machine(cluster: Cluster, node: Node) -> MachineBox:
 
 
 def _vips(instance: Instance, node: str) -> tuple[VipTag, ...]:
-    """Return the addresses on a node: the primary's at home, the others one for each standby before any has two."""
+    """Return the diagram's labels of the VIPs that a node holds while the primary is on its preferred (home) node.
+
+    The standby VIPs are dealt out to the standbys in turn.
+    """
     at_home = (VipTag(instance.primary_vip.name, str(instance.primary_vip.address), "primary"),) * (
         instance.primary_vip != NO_VIP
     )

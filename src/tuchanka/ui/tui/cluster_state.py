@@ -46,9 +46,9 @@ def state_view(
         *(Text(f"  - {problem}", "red") for problem in _omit_quoted(problems)),
         *(Text(f"  - warning: {warning}", "yellow") for warning in warnings),
         *(
-            Text(f"  - {own.name} {doubt.says}", "yellow")
-            for own in state.instances
-            for doubt in own.doubts
+            Text(f"  - {observed.name} {doubt.says}", "yellow")
+            for observed in state.instances
+            for doubt in observed.doubts
             if doubt.code == "unknown"
         ),
         *(Text(f"  {change}", "yellow") for change in describe_changes(state, problems)),
