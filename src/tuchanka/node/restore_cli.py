@@ -33,7 +33,7 @@ class TerminalRestorer(LocalRestorer):
 
 
 async def restore(restorer: LocalRestorer, *, dry_run: bool) -> None:
-    """Plan the restore, and print the steps or carry them out."""
+    """Plan this node's restore, and print the steps or carry them out; an automatic rejoin is stopped first."""
     takes_over = restorer.settings.rejoins and not dry_run
     if takes_over:
         await restorer.stop_services([UNIT])
@@ -80,29 +80,29 @@ def parse_arguments(settings: NodeSettings, words: Sequence[str] | None) -> argp
         "--on-boot", action="store_true", help="start or rejoin the cluster after a boot; used by start_on_boot"
     )
     parser.add_argument(
-        "instances", nargs="*", metavar="INSTANCE", help=", ".join(kept.name for kept in settings.instances)
+        "instances", nargs="*", metavar="INSTANCE", help=", ".join(instance.name for instance in settings.instances)
     )
     return parser.parse_args(words)
 
 
 def main(words: Sequence[str] | None = None, settings_file: str = SETTINGS) -> int:
-    """Run the command and return its exit status."""
+    """Run the node's command ``restore`` with the arguments ``words``, and return its exit status."""
     try:
         settings = load_settings(settings_file)
-        read = parse_arguments(settings, words)
-        names = [settings.instance(name).name for name in read.instances]
+        arguments = parse_arguments(settings, words)
+        names = [settings.instance(name).name for name in arguments.instances]
         if os.geteuid() != 0:
             hint = "repeat the command with sudo"
             raise DeploymentError("restoring needs root", where=settings.node, hint=hint, code="needs-root")
         machine = ThisMachine(settings.node)
-        if read.on_boot:
+        if arguments.on_boot:
             # A refusal is no failure: systemd would retry, also after the objecting peer has gone.
             asyncio.run(Healer(machine, lambda: settings, lambda: None).run())
             return 0
-        with limit_rate(None if read.max_rate is None else parse_rate(read.max_rate)):
-            restorer = TerminalRestorer(machine, settings, _say, names, force=read.force)
-            restorer.accepted = frozenset(kept.name for kept in settings.instances if read.yes)
-            asyncio.run(restore(restorer, dry_run=read.dry_run))
+        with limit_rate(None if arguments.max_rate is None else parse_rate(arguments.max_rate)):
+            restorer = TerminalRestorer(machine, settings, _say, names, force=arguments.force)
+            restorer.accepted = frozenset(instance.name for instance in settings.instances if arguments.yes)
+            asyncio.run(restore(restorer, dry_run=arguments.dry_run))
     except TuchankaError as error:
         sys.stderr.write(f"restore: error: {error}\n")
         return error.exit_status

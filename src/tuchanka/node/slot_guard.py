@@ -57,7 +57,10 @@ def drop_oldest_slot(sockets: str, port: str, slots: str) -> None:
 
 
 def drop_leftovers(sockets: str, port: int, slots: str = "", *, has_failover_slots: bool) -> None:
-    """Drop the slots of the server's earlier role or configuration."""
+    """Drop the replication slots that remain from the local server's earlier role or configuration; log failures.
+
+    ``slots`` has the comma-separated names that are still wanted, and ``sockets`` is the socket directory.
+    """
     try:
         if data := find_data(sockets, port):
             drop_former_slots(sockets, port, data)
@@ -71,7 +74,7 @@ def drop_leftovers(sockets: str, port: int, slots: str = "", *, has_failover_slo
 
 
 def main() -> int:
-    """Run until a thread fails.
+    """Run slot-guard, which keeps replication slots from filling the WAL disk; return 1 when a thread has failed.
 
     Arguments: the reserve in percent, the socket directory, and PORT:SLOT,SLOT of each instance. An instance with
     failover slots has the file of its ``SyncSettings`` as a third field. An argument that is a path is the file

@@ -31,7 +31,10 @@ def is_misplaced() -> bool:
 
 
 def main() -> int:
-    """Check twice, since the VIP may be moving. The argument is vip-manager's unit, whose environment this has."""
+    """Restart vip-manager if the VIP and Patroni's leader key are on different nodes; return 1 if that restart fails.
+
+    It checks twice, since the VIP may be moving. The argument is vip-manager's unit, whose environment this has.
+    """
     for delay_s in (0, 2):
         time.sleep(delay_s)
         if not is_misplaced():

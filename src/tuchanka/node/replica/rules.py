@@ -18,7 +18,8 @@ from tuchanka.node.restore.plan import check_copy
 def choose_options(settings: ReplicaSettings, limits: Mapping[str, int], rescue: str) -> dict[str, str]:
     """Return a replica's command-line parameters, which no ALTER SYSTEM of the primary can override.
 
-    ``limits`` are the primary's, as the WAL has told them. ``rescue`` is the time of a rescued copy.
+    ``limits`` are the primary's max_connections and the like, as the WAL has told them. ``rescue`` is the time to
+    which ``tuchanka detach`` has recovered the copy, which then runs in isolation; otherwise it is empty.
     """
     options = {PARAMETER: settings.name, "archive_mode": "off", "synchronous_standby_names": ""}
     options |= {name: str(max(value, settings.limits.get(name, 0))) for name, value in limits.items()}
@@ -37,10 +38,10 @@ def refuse_unreadable(seen: Seen, *, has_control_file: bool) -> None:
 
 
 def refuse_loss(seen: Seen, way: Lineage, followed: str | None, forced: str) -> None:
-    """Raise ``RestoreRefused`` unless an ordinary failover explains all that the primary lacks of this copy.
+    """Raise ``RestoreRefused`` if a replica has commits that the primary lacks, unless a failover explains them.
 
-    ``forced`` is the primary's mark of its last forced start, and ``followed`` was that mark when the copy last
-    streamed; a copy that has never been this cluster's replica has ``None``.
+    ``way`` is the primary's timeline history. ``forced`` identifies the primary's last forced start, and ``followed``
+    was that value when the replica last streamed; ``None`` if it has never been this cluster's replica.
     """
     check_copy(replace(seen, tail=NO_TAIL), force=False)
     data = seen.copy.data
@@ -59,13 +60,20 @@ def refuse_loss(seen: Seen, way: Lineage, followed: str | None, forced: str) -> 
 
 
 def choose_delayed_backup(backups: Sequence[Backup], way: Lineage, before: float) -> Backup | None:
-    """Return the newest backup of the lineage that has ended ``before`` a time, or else its oldest backup."""
+    """Return the backup from which a delayed replica starts: the newest that has ended ``before`` a time.
+
+    Only backups in the timeline history ``way`` count. If all are too new, the oldest is chosen; without any,
+    ``None``.
+    """
     usable = [backup for backup in backups if way.has(backup)]
     return next((backup for backup in reversed(usable) if backup.ended <= before), usable[0] if usable else None)
 
 
 def has_left(way: Lineage, timeline: int, replayed: str) -> bool:
-    """Say whether a copy has ``replayed`` WAL of ``timeline`` beyond where the primary's history left it."""
+    """Say whether a copy has diverged from the primary, whose timeline history is ``way``.
+
+    That is so if its replay LSN ``replayed`` is beyond the point where the primary left the copy's ``timeline``.
+    """
     return timeline != way.timeline and lsn(replayed) > lsn(way.left.get(timeline, "0/0"))
 
 
@@ -84,7 +92,10 @@ class Answer:
 
 
 def judge_replica(replica: WatchedReplica, answer: Answer | None, due: int, segment_bytes: int) -> str:
-    """Return a replica's problem, or empty if none; ``due`` is the primary's LSN of ``allowed_s`` ago."""
+    """Return a replica's problem as a phrase, or empty if it is healthy; ``answer`` is its server's reply, if any.
+
+    ``due`` is the LSN that it must have replayed: where the primary was ``replica.allowed_s`` seconds ago.
+    """
     if answer is None:
         return "does not answer"
     if not answer.is_replica(replica.name):

@@ -54,8 +54,11 @@ done
 
 
 def render_script(paths: InstancePaths) -> str:
-    """Return the shell script that shows a copy's files; its sections begin with ``@@``."""
-    show_marks = f"{' '.join(KEEPER)} {paths.instance} show || echo {{}}"  # marks that can't be read prove nothing
+    """Return the shell script that inspects a data directory: control data, WAL files, sizes and restore leftovers.
+
+    Each section of its output begins with ``@@NAME``. For a synchronous pair, it also prints pair-keeper's state.
+    """
+    show_state = f"{' '.join(KEEPER)} {paths.instance} show || echo {{}}"  # unreadable state proves nothing
     histories = f"grep -l '^[0-9]' {paths.data}/pg_wal/*.history | tail -n 10"
     sections = {
         "control": f"{render_controldata(paths)} || exit 1",
@@ -70,7 +73,7 @@ def render_script(paths: InstancePaths) -> str:
         "rewinding": f"[ ! -e {paths.rewinding} ] || echo yes",
         "backup": f"[ ! -e {paths.data}/backup_label ] || echo yes",
         "stray": f"[ ! -e {paths.stray} ] || echo yes",
-        "pair": f"if [ -e {find_settings_file(paths.instance)} ]; then INSPECTED_DATA={paths.data} {show_marks}; fi",
+        "pair": f"if [ -e {find_settings_file(paths.instance)} ]; then INSPECTED_DATA={paths.data} {show_state}; fi",
     }
     return (
         "cd /\n"
@@ -80,9 +83,10 @@ def render_script(paths: InstancePaths) -> str:
 
 
 def read_copy(text: str, *, where: str) -> CopySeen:
-    """Parse the output of ``render_script`` into the facts of a copy, as yet without its WAL records.
+    """Parse the output of ``render_script``, which inspects a data directory; ``where`` names the machine in errors.
 
-    The timeline is that of the newest file of the WAL: a standby may have received it before it was needed to say so.
+    WAL records are not read yet. The timeline is that of the newest usable WAL segment, because a standby may have
+    received it before its control file says so.
     """
     sections = read_sections(text)
     data = parse_controldata(sections["control"], where=where) if sections.get("control") else None
@@ -110,7 +114,10 @@ def read_copy(text: str, *, where: str) -> CopySeen:
 
 
 def _can_follow(data: ControlData, history: Mapping[int, str]) -> bool:
-    """Say whether the data has not passed its fork in ``history``; a standby fetches later timelines anyway."""
+    """Say whether the data can still switch to the timeline with this ``history`` (earlier timeline → fork LSN).
+
+    It cannot once it has passed the fork. A standby fetches the segments of later timelines even then.
+    """
     return lsn(data.position) <= lsn(history.get(data.timeline, data.position))
 
 
@@ -121,21 +128,23 @@ def _read_history(text: str, timeline: int) -> dict[int, str]:
 
 
 async def inspect_copy(machine: Runner, paths: InstancePaths, *, is_sealed: bool = False) -> CopySeen:
-    """Return the result of ``inspect_files``, with what the copy's WAL shows.
+    """Return a copy's control data, segments and free space, with the checkpoints and the end of its WAL.
 
-    A sealed (suspended) server continues without a recovery, so the WAL before its last record is not read.
+    ``is_sealed``: its postmaster is suspended and admits no client. Such a server continues without a recovery, so
+    the WAL before its last record is not read.
     """
-    seen = await inspect_files(machine, paths)
-    data = seen.data
+    copy = await inspect_files(machine, paths)
+    data = copy.data
     if data and is_sealed and (last := (await read_wal(machine, paths, data.timeline, None, "--quiet")).last):
         data = replace(data, redo=position_text(last))
-    return replace(seen, log=await scan_wal(machine, paths, replace(seen, data=data)))
+    return replace(copy, log=await scan_wal(machine, paths, replace(copy, data=data)))
 
 
 async def inspect_candidate(machine: Runner, paths: InstancePaths, *, is_sealed: bool = False) -> CopySeen:
-    """Inspect a copy for a cold start, which would recover a crashed primary up to a hole in its WAL.
+    """Inspect a copy that may become the primary of a stopped cluster; set ``log.is_gone`` if it has lost WAL.
 
-    A power loss leaves holes only in WAL that was never flushed, and so no page beyond them; damage may.
+    Crash recovery ends at a hole in the WAL. A power loss leaves holes only in WAL that was never flushed, so a data
+    page beyond a hole means damage. ``is_sealed``: the copy's postmaster is suspended, and needs no recovery.
     """
     copy = await inspect_copy(machine, paths, is_sealed=is_sealed)
     has_hole = copy.data and copy.data.crashed and copy.log.later and not (copy.server_runs or copy.half_rewound)
@@ -203,8 +212,8 @@ def note_lost_wal(copy: CopySeen, primary: PrimarySeen, *, has_failed_check: boo
     A primary sends only WAL that it has flushed, so a former primary's WAL reaches its successor's fork.
     """
     data, end = copy.data, copy.log.end
-    left = primary.history.get(data.timeline) if data and data.crashed else None
-    is_short = bool(left and end and lsn(end) < lsn(left))
+    fork = primary.history.get(data.timeline) if data and data.crashed else None
+    is_short = bool(fork and end and lsn(end) < lsn(fork))
     return replace(copy, log=replace(copy.log, is_gone=True)) if is_short or has_failed_check else copy
 
 
@@ -214,6 +223,7 @@ def _find_fork(copy: CopySeen, primary: PrimarySeen) -> str | None:
 
 
 async def _read_checkpoints(machine: Runner, paths: InstancePaths, timeline: int, start: int, *options: str) -> Log:
+    """Read a timeline's WAL from the LSN ``start`` with the reader's ``options``; return its checkpoints and end."""
     wal = await read_wal(machine, paths, timeline, start, *options, through=f"grep -aE 'CHECKPOINT_|{VERDICT}'")
     last, end, later = (position_text(position) if position else "" for position in (wal.last, wal.end, wal.later))
     return replace(parse_checkpoints(wal.records), last=last, end=end, later=later, is_unread=bool(wal.failure))
@@ -222,11 +232,11 @@ async def _read_checkpoints(machine: Runner, paths: InstancePaths, timeline: int
 async def has_other_wal(
     machine: Runner, paths: InstancePaths, copy: CopySeen, primary: PrimarySeen, address: str, port: int
 ) -> bool | None:
-    """Say whether the copy's WAL differs from the primary's on a timeline of the same number.
+    """Say whether the copy's WAL differs from the primary's on a timeline of the same number; ``None`` if unknown.
 
     Two servers may have been promoted to that number, or have gone on with it. The end of the WAL that both should
-    have is compared. If that is gone, a former primary is in doubt (``None``) when its timeline went on without it.
-    A failed comparison raises ``NotCompared``.
+    have is compared with the primary at ``address``; a failure raises ``NotCompared``. If that WAL is gone, the
+    result is ``None`` for a former primary whose timeline went on without it, and otherwise false.
     """
     data = copy.data
     if data is None or copy.half_rewound or data.system != primary.system:
@@ -249,9 +259,9 @@ def _find_extent(primary: PrimarySeen, timeline: int) -> int:
 
 
 def find_shared_end(copy: CopySeen, data: ControlData, primary: PrimarySeen) -> tuple[Segment, int]:
-    """Return where the WAL ends that a copy and the primary should both have: the file, and the position in bytes.
+    """Return the segment and the LSN at which the WAL ends that a copy and the primary should both have.
 
-    Of a timeline that a standby has only begun to receive there may be a file, with nothing in it yet.
+    That segment may be of an earlier timeline: a standby may have a file of its new timeline that is still empty.
     """
     copy_end = lsn(copy.log.last) + RECORD_HEADER_BYTES if copy.log.last else lsn(data.position)
     end = min(_find_extent(primary, data.timeline), copy_end)
@@ -269,7 +279,10 @@ async def hash_wal(machine: Runner, paths: InstancePaths, data: ControlData, end
 
 
 async def count_own_commits(machine: Runner, paths: InstancePaths, copy: CopySeen, primary: PrimarySeen) -> Tail:
-    """Return the commits in the copy's WAL after its fork from the primary, which a restore would discard."""
+    """Return the commits in the copy's WAL after its fork from the primary, which a restore would discard.
+
+    In the result, ``cut`` means that some of that WAL could not be read, so there may be more commits.
+    """
     data = copy.data
     if copy.log.is_unread:
         return Tail(cut=True)
@@ -279,7 +292,7 @@ async def count_own_commits(machine: Runner, paths: InstancePaths, copy: CopySee
         return NO_TAIL
     if reached < lsn(fork):
         return Tail(cut=copy.log.may_hide(fork))
-    # Who was given a new WAL by pg_resetwal was stopped for that, and had no failover to explain what came later.
+    # pg_resetwal needs a stopped server, so no failover explains the commits after it.
     reset = lsn(copy.log.first or "0/0") > lsn(fork)
     stops = (lsn(record) for record, redo in copy.log.checkpoints if lsn(record) == lsn(redo))
     stopped = reset or any(0 <= lsn(fork) - stop <= STOPPED_BYTES for stop in stops)
@@ -291,7 +304,10 @@ async def count_own_commits(machine: Runner, paths: InstancePaths, copy: CopySee
 
 
 def find_readable_start(found: Iterable[Segment], data: ControlData, position: int, reached: int) -> int:
-    """Return from where on the WAL can be read: from the position, or, where that file is gone, from the next one."""
+    """Return the first LSN from ``position`` on from which the segments ``found`` have no gap up to ``reached``.
+
+    If the segment of the LSN ``reached`` is itself missing, ``position`` is returned.
+    """
     run = newest_run(found, data.timeline, reached, data.segment_bytes)
     return max(position, run.number * data.segment_bytes) if run else position
 
@@ -304,21 +320,23 @@ async def measure_free_space(machine: Runner, paths: InstancePaths, copy: CopySe
     if not (primary.tablespaces or paths.wal):
         return room
     parent, _, name = paths.data.rpartition("/")
-    beside = {**primary.tablespaces, **({paths.wal: 0} if paths.wal else {})}
-    places = [parent, *beside]
+    extra_directories = {**primary.tablespaces, **({paths.wal: 0} if paths.wal else {})}
+    places = [parent, *extra_directories]
     argv = ["sh", "-c", DISKS, "disks", str(paths.version), name, *places]
     done = await run_long(machine, argv, what="the check of the disk space", check=False)
     disks = [[int(number) for number in line.split()] for line in done.stdout.splitlines()]
     if [len(disk) for disk in disks] != [4] * len(places):  # or the old data could be deleted to make space
         raise explain_failed_probe(machine, f"the check of the disk space for {paths.instance}", done)
     others: dict[int, Room] = {}
-    for (disk, free, used, left), (location, needed) in zip(disks[1:], beside.items(), strict=True):
+    for (disk, free, used, leftovers), (location, needed) in zip(disks[1:], extra_directories.items(), strict=True):
         if disk == disks[0][0]:
-            room = replace(room, free=room.free + left)
+            room = replace(room, free=room.free + leftovers)
             room = replace(room, data=room.data + used, primary=room.primary + (0 if primary.bytes else used))
             continue
         space = others.get(disk, Room(free=free, estimated=not primary.bytes, location=location))
-        space = replace(space, free=space.free + left, location=location if location == paths.wal else space.location)
+        space = replace(
+            space, free=space.free + leftovers, location=location if location == paths.wal else space.location
+        )
         others[disk] = replace(
             space, data=space.data + used, primary=space.primary + (needed if primary.bytes else used)
         )
@@ -327,7 +345,7 @@ async def measure_free_space(machine: Runner, paths: InstancePaths, copy: CopySe
 
 
 async def subtract_saved_wal(machine: Runner, seen: Seen, paths: InstancePaths, capabilities: Capabilities) -> Seen:
-    """Return ``seen`` with the free space that remains after the WAL to be discarded has been saved."""
+    """Return the restore's facts ``seen``, less the free space that saving the copy's diverged WAL will take."""
     room = seen.copy.room
     if wal := find_discarded_wal(seen, choose_method(seen, capabilities).method):
         unsaved = await list_unsaved(machine, paths, wal)
@@ -339,7 +357,10 @@ async def subtract_saved_wal(machine: Runner, seen: Seen, paths: InstancePaths, 
 async def add_expected_wal(
     seen: Seen, paths: InstancePaths, ask_position: Callable[[], Awaitable[str]], capabilities: Capabilities
 ) -> Seen:
-    """Return ``seen`` with the space for the WAL that would arrive during a base backup, if one is needed."""
+    """Return the restore's facts ``seen`` with space reserved for the WAL that would arrive during a base backup.
+
+    They are unchanged if no base backup is needed. ``ask_position`` returns the primary's current LSN.
+    """
     if choose_method(seen, capabilities).method != "base-backup":
         return seen
     room = seen.copy.room

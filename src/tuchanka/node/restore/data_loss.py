@@ -46,15 +46,15 @@ class OldData(Enum):
 
 
 def find_own_commits(seen: Seen) -> OwnCommits | None:
-    """Return why the copy may have commits that no failover explains; ``None`` if it has none.
+    """Return why a failed copy may have commits that the primary lacks and no failover explains; else ``None``.
 
     A failover explains what an old primary wrote in the moments before it was stopped: that was never replicated, and
     the new primary went on without it. It does not explain the writes to a server that ran on, or was started again.
     """
-    data, marks, source = seen.copy.data, seen.copy.marks, seen.source
+    data, pair_state, source = seen.copy.data, seen.copy.marks, seen.source
     if data is None:
-        was_sole = marks is not None and marks.sole
-        return OwnCommits.SOLE_WITHOUT_CONTROL_FILE if was_sole and seen.copy.written else None
+        ran_alone = pair_state is not None and pair_state.sole
+        return OwnCommits.SOLE_WITHOUT_CONTROL_FILE if ran_alone and seen.copy.written else None
     reason = None
     if seen.is_foreign:
         reason = OwnCommits.OTHER_SYSTEM
@@ -66,22 +66,29 @@ def find_own_commits(seen: Seen) -> OwnCommits | None:
         reason = OwnCommits.UNRELATED_TIMELINE
     elif seen.other_log is not False:
         reason = OwnCommits.OTHER_WAL
-    elif marks is not None:
-        reason = _find_acknowledged(marks, data.timeline, seen.tail)
+    elif pair_state is not None:
+        reason = _find_acknowledged(pair_state, data.timeline, seen.tail)
     elif seen.tail.unexplained:
         reason = OwnCommits.WRITTEN_AFTER_FAILOVER
     return reason
 
 
 def _find_acknowledged(marks: Marks, timeline: int, tail: Tail) -> OwnCommits | None:
-    """Return why a pair's copy may have acknowledged the commits that only it has; ``None`` if it has not."""
+    """Return why a synchronous pair's copy may have acknowledged commits that only it has; ``None`` if it has not.
+
+    ``tail`` counts its commits after the fork. ``marks`` is pair-keeper's record, where ``sole`` means that the copy
+    has committed without its standby.
+    """
     if marks.has_waited_on(timeline) or not (tail.commits or tail.cut):
         return None
     return OwnCommits.ACKNOWLEDGED_ALONE if marks.sole else OwnCommits.MAYBE_ACKNOWLEDGED
 
 
 def find_doubt(seen: Seen, method: Method, capabilities: Capabilities) -> Doubt | None:
-    """Return why a node may not use the restore method without an administrator; ``None`` if it may."""
+    """Return why a node may not use the restore method without an administrator; ``None`` if it may.
+
+    ``seen`` describes the failed copy and its primary. A restart keeps the data, and so is always allowed.
+    """
     if method == "restart":
         return None
     copy, doubt = seen.copy, None
@@ -104,7 +111,11 @@ def find_doubt(seen: Seen, method: Method, capabilities: Capabilities) -> Doubt 
 
 
 def has_waited_for_standbys(seen: Seen) -> bool:
-    """Say whether it is proven that the copy's own commits waited for standbys that never confirmed them."""
+    """Say whether it is proven that the commits which only the failed copy has were never acknowledged to clients.
+
+    They were not if they waited for synchronous standbys. For a pair, pair-keeper's record (``marks``) shows that;
+    otherwise enough standbys must stream from the new primary.
+    """
     if seen.copy.marks and seen.copy.data:
         return seen.copy.marks.has_waited_on(seen.copy.data.timeline)
     return not seen.accepts_loss and seen.needed_standbys is not None and seen.source.standbys >= seen.needed_standbys

@@ -87,7 +87,10 @@ def choose_method(seen: Seen, capabilities: Capabilities = ALL_CAPABILITIES) -> 
 
 
 def _choose_for_lagging(seen: Seen, data: ControlData, diverged: str, capabilities: Capabilities) -> MethodChoice:
-    """Choose for a copy whose WAL is part of the primary's history: a restart, if the later WAL is available."""
+    """Choose the restore method for a copy that is only behind the primary: a restart, if the later WAL is available.
+
+    ``diverged`` is the LSN at which the primary left the copy's timeline, or the primary's LSN if it is still on it.
+    """
     # An adopted copy can be neither recovered nor compared, and some agents promote without a new timeline.
     if not capabilities.owns_instances and data.crashed:
         return MethodChoice("base-backup", Cause.CRASHED_PRIMARY)
@@ -104,7 +107,10 @@ def _choose_for_lagging(seen: Seen, data: ControlData, diverged: str, capabiliti
 
 
 def _choose_for_unrelated(seen: Seen, data: ControlData, capabilities: Capabilities) -> MethodChoice:
-    """Choose for a copy on no timeline of the primary's; pg_rewind can undo a promotion beside the primary."""
+    """Choose the restore method for a copy whose WAL is not known to be in the primary's history.
+
+    That is a base backup, unless the copy was promoted from the primary's timeline and pg_rewind can undo that.
+    """
     if seen.other_log is not False:
         return MethodChoice("base-backup", Cause.OTHER_WAL)
     promoted_at = seen.copy.history.get(seen.source.timeline)
@@ -119,7 +125,7 @@ def _choose_for_unrelated(seen: Seen, data: ControlData, capabilities: Capabilit
 
 
 def _choose_for_diverged(seen: Seen, data: ControlData, diverged: str, capabilities: Capabilities) -> MethodChoice:
-    """Choose for a copy with WAL beyond the primary's fork: pg_rewind, if its requirements are met."""
+    """Choose the restore method for a copy with WAL beyond the fork LSN ``diverged``: pg_rewind, else a new copy."""
     if "rewind" in seen.tried:
         return _choose_new_copy(seen, data, Cause.REWIND_FAILED)
     if not data.traceable:
@@ -139,7 +145,10 @@ def _choose_for_diverged(seen: Seen, data: ControlData, diverged: str, capabilit
 
 
 def _choose_new_copy(seen: Seen, data: ControlData, cause: Cause) -> MethodChoice:
-    """Choose the source of a new copy: the archive, if that transfers less than the primary would."""
+    """Choose between a delta restore from the archive, if that transfers less, and a base backup from the primary.
+
+    ``cause`` is why the failed copy's data can't be kept.
+    """
     archive = seen.source.archive
     if archive is None or "delta" in seen.tried:
         return MethodChoice("base-backup", cause)

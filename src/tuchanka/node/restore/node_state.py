@@ -81,7 +81,7 @@ class NodeSettings:
 
 
 def write_settings(settings: NodeSettings) -> str:
-    """Return the text of the settings file."""
+    """Return the JSON text of restore.json, from which a node restores itself; nothing is written."""
     return json.dumps(asdict(settings), indent=2) + "\n"
 
 
@@ -131,7 +131,10 @@ async def observe_node(machine: Runner, settings: NodeSettings) -> NodeSeen:
 
 
 def read_node(settings: NodeSettings, sections: Mapping[str, str]) -> NodeSeen:
-    """Read the answers of the probes; without a running stack, the node knows nothing of the cluster. Pure."""
+    """Parse probe name → output (systemctl, crm_mon, quorum, SQL) into the state of the node and its servers. Pure.
+
+    While Pacemaker is stopped, the state has no roles, fail counts or quorum.
+    """
     node, crm = settings.node, parse(sections.get("crm", "")) or CrmView()
     member, failed = crm.nodes.get(node), [name for name, place in crm.fail_counts if place == node]
     is_stack_silent = any(TIMED_OUT in sections.get(probe, "") for probe in ("stack", "crm", "quorum"))
@@ -159,7 +162,7 @@ def read_node(settings: NodeSettings, sections: Mapping[str, str]) -> NodeSeen:
 
 
 async def find_primary(machine: Runner, settings: NodeSettings, kept: KeptInstance) -> str | None:
-    """Return the other node that accepts writes, or ``None``; raise ``DeploymentError`` if two do."""
+    """Return the other node on which the instance ``kept`` accepts writes, or ``None``; raise if two nodes do."""
     answers = {node: await ask(machine, kept, node, "SHOW transaction_read_only") for node in kept.others}
     primaries = [node for node, answer in answers.items() if answer == "off"]
     if len(primaries) > 1:
@@ -170,7 +173,10 @@ async def find_primary(machine: Runner, settings: NodeSettings, kept: KeptInstan
 
 
 async def inspect_peer(machine: Runner, kept: KeptInstance, primary: str) -> PrimarySeen:
-    """Return the primary's LSN, history and tablespaces; raise ``DeploymentError`` if it does not answer."""
+    """Ask the node ``primary`` for the LSN, history and tablespaces of the instance ``kept``.
+
+    This uses a replication connection from ``machine``, and raises ``DeploymentError`` without an answer.
+    """
     identity = (await ask(machine, kept, primary, "IDENTIFY_SYSTEM")).split("|")
     if len(identity) < 3:
         raise DeploymentError(
@@ -192,12 +198,18 @@ async def inspect_peer(machine: Runner, kept: KeptInstance, primary: str) -> Pri
 
 
 async def ask(machine: Runner, kept: KeptInstance, node: str, *questions: str) -> str:
-    """Run commands on another node's server by a replication connection; return the output, empty on failure."""
+    """Run commands on the instance ``kept`` at ``node`` by a replication connection; return psql's output.
+
+    The output is empty on failure.
+    """
     return (await run_psql(machine, kept, node, *questions)).stdout.strip()
 
 
 async def run_psql(machine: Runner, kept: KeptInstance, node: str, *questions: str) -> Completed:
-    """Run commands on another node's server by a replication connection; return psql's result, in English."""
+    """Run commands on the instance ``kept`` at ``node``, by a replication connection from ``machine``.
+
+    Return psql's status and output, in English. Nothing is raised for a failure; a timeout has status 2.
+    """
     server = await locate_server(machine, kept.paths, kept.others[node], kept.port)
     server += " dbname=replication replication=true"
     argv = [f"{kept.paths.programs}/psql", "-XAtqw", "-d", f"{server} passfile={kept.paths.pgpass} connect_timeout=3"]

@@ -68,7 +68,7 @@ class RestoreStep:
 
     @property
     def text(self) -> str:
-        """The line of a dry run, and of the log."""
+        """The step's summary with its evidence, as a dry run and the log show it."""
         return self.summary + self.evidence
 
 
@@ -86,8 +86,8 @@ def make_plan(
         return tuple(_plan_adopted(broken, node, capabilities, force=force))
     for seen in broken:
         check_copy(seen, force=force)
-    kept_aside = [seen for seen in copies if seen.streaming and seen.copy.kept]
-    _check_node(node, broken, has_work=bool(broken or kept_aside))
+    with_old_data = [seen for seen in copies if seen.streaming and seen.copy.kept]
+    _check_node(node, broken, has_work=bool(broken or with_old_data))
     restarts_stack = bool(broken) and not (node.primaries or node.keeps_stopped(seen.instance for seen in broken))
     steps = []
     if restarts_stack and node.stack_running:
@@ -102,13 +102,14 @@ def make_plan(
             _refuse_unknown_size(seen, node.primaries)
         data_steps, keeps_old = _plan_data_steps(seen, choice)
         if keeps_old:
-            kept_aside.append(seen)
+            with_old_data.append(seen)
         forget_score = RestoreStep("forget-score", name, f"delete Pacemaker's promotion score of {node.name}")
         steps += (*_plan_saving_wal(seen, choice.method), *data_steps, forget_score, _plan_clean_up(name, node))
     if restarts_stack:
         steps.append(RestoreStep("start-cluster", "", f"start the cluster on {node.name}"))
     steps += (
-        RestoreStep("drop-old", seen.instance, "delete the old data once the standby streams") for seen in kept_aside
+        RestoreStep("drop-old", seen.instance, "delete the old data once the standby streams")
+        for seen in with_old_data
     )
     if not capabilities.can_reach_peers:
         steps.sort(key=lambda step: ORDER_ON_NODE.get(step.action, 0))
@@ -118,7 +119,10 @@ def make_plan(
 def _plan_adopted(
     broken: list[Seen], node: NodeSeen, capabilities: Capabilities, *, force: bool
 ) -> Iterator[RestoreStep]:
-    """Yield the steps for an adopted node. They keep the old data, so only another system's data is refused."""
+    """Yield the steps that make the ``broken`` copies standbys again, in a cluster that tuchanka has not deployed.
+
+    The steps keep the old data, so only data with another system identifier is refused. ``force`` copies in any case.
+    """
     for seen in broken:
         if seen.is_foreign:
             check_copy(seen, force=force)
@@ -138,9 +142,10 @@ def _plan_clean_up(instance: str, node: NodeSeen) -> RestoreStep:
 
 
 def _check_node(node: NodeSeen, broken: list[Seen], *, has_work: bool) -> None:
-    """Refuse a node on which the copies cannot be stopped safely, or would not be started again.
+    """Raise if the node's ``broken`` copies cannot be stopped safely for a restore, or would not be started again.
 
-    Beside another instance's primary, only a copy is restored that Pacemaker will not start before a cleanup.
+    ``has_work``: the restore has any step. Beside another instance's primary, a copy is restored only if Pacemaker
+    will not start it before a cleanup.
     """
     are_given_up = all(seen.instance in {*node.failed, *node.banned} or seen.copy.data is None for seen in broken)
     is_banned = node.keeps_stopped(seen.instance for seen in broken)

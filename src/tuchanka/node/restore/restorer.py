@@ -64,7 +64,7 @@ class Restorer(ABC):
     def __init__(self, machine: Runner, settings: NodeSettings, names: Sequence[str], *, force: bool) -> None:
         self.machine, self.settings, self.node, self.force = machine, settings, settings.node, force
         self.instances = tuple(map(settings.instance, names)) or settings.instances
-        self.failed_methods: dict[str, set[str]] = {kept.name: set() for kept in self.instances}
+        self.failed_methods: dict[str, set[str]] = {instance.name: set() for instance in self.instances}
         self.has_later_pages: set[str] = set()
         """The instances whose copies have pages beyond the end of their WAL."""
 
@@ -82,15 +82,18 @@ class Restorer(ABC):
 
     @abstractmethod
     async def locate_primary(self, kept: KeptInstance) -> str:
-        """Return the node that has the instance's primary now, or raise ``DeploymentError``."""
+        """Return the node that has the primary of the instance ``kept`` now, or raise ``DeploymentError``."""
 
     @abstractmethod
     async def inspect_primary(self, kept: KeptInstance, primary: str, copy: CopySeen) -> PrimarySeen:
-        """Ask the primary for its history and its size."""
+        """Return the timeline history, LSN and size of the instance ``kept`` on the node ``primary``.
+
+        ``copy`` is the failed local copy that will be compared with it.
+        """
 
     @abstractmethod
     async def ask_position(self, kept: KeptInstance, primary: str) -> str:
-        """Return the primary's current LSN."""
+        """Return the current LSN of the instance ``kept`` on the node ``primary``."""
 
     @abstractmethod
     async def start_cluster(self) -> None:
@@ -102,20 +105,23 @@ class Restorer(ABC):
 
     @abstractmethod
     async def tell_pacemaker(self, kept: KeptInstance, command: list[str]) -> None:
-        """Run one of Pacemaker's programs on a node that is in the cluster."""
+        """Run a Pacemaker command that concerns the instance ``kept``, on a node that is in the cluster."""
 
     async def plan(self) -> Steps:
-        """Return the restore's steps, and change no data; raises as ``make_plan`` and ``check_method`` do.
+        """Return the steps that make the node's failed copies standbys again, and change no data.
 
-        An unfinished recovery, or a unit that works on the data, gets the only steps; a new plan follows them.
+        An unfinished PITR, or a copy or rewind that still runs, is dealt with first: only its step is returned, and a
+        new plan must follow. An unsafe or impossible restore raises, as ``make_plan`` and ``check_method`` do.
         """
-        if aside := [kept.name for kept in self.instances if await has_old_data(self.machine, kept.paths)]:
-            return tuple(map(self._plan_putting_back, aside))
-        work = {kept.name: await find_work(self.machine, kept.paths) for kept in self.instances}
+        if unfinished := [
+            instance.name for instance in self.instances if await has_old_data(self.machine, instance.paths)
+        ]:
+            return tuple(map(self._plan_putting_back, unfinished))
+        work = {instance.name: await find_work(self.machine, instance.paths) for instance in self.instances}
         if running := {name: f"attach to the running {state}" for name, state in work.items() if state}:
             return tuple(RestoreStep("attach", name, f"{what}, then plan again") for name, what in running.items())
         node = await self.survey()
-        copies = [await self.inspect(kept, node.servers[kept.name]) for kept in self.instances]
+        copies = [await self.inspect(instance, node.servers[instance.name]) for instance in self.instances]
         steps = make_plan(copies, node, force=self.force, capabilities=self.capabilities)
         for step in (step for step in steps if step.action in METHODS):
             await self.check_method(self.settings.instance(step.instance), step.action, node)
@@ -133,18 +139,21 @@ class Restorer(ABC):
         )
 
     async def inspect(self, kept: KeptInstance, server: ServerSeen) -> Seen:
-        """Return all that the plan needs of a copy and its primary; the copy comes first, or it may seem ahead."""
+        """Return what a restore must know about the local copy of the instance ``kept``, and about its primary.
+
+        The primary is asked only if the copy does not stream, and after the copy, which could otherwise seem ahead.
+        """
         machine, paths, primary = self.machine, kept.paths, server.primary
         await refuse_other_server(machine, paths, kept.port)
         copy = await copy_facts.inspect_copy(machine, paths)
-        seen = Seen(kept.name, self.node, copy, primary, NO_PRIMARY, server.streams, server.in_recovery is False)
+        facts = Seen(kept.name, self.node, copy, primary, NO_PRIMARY, server.streams, server.in_recovery is False)
         if server.streams or primary is None or primary == self.node:
-            return seen
+            return facts
         source = await self.inspect_primary(kept, primary, copy)
         copy = await copy_facts.scan_back_to_fork(machine, paths, copy, source)
         copy = copy_facts.note_lost_wal(copy, source, has_failed_check=kept.name in self.has_later_pages)
-        seen = replace(
-            seen,
+        facts = replace(
+            facts,
             copy=replace(copy, room=await copy_facts.measure_free_space(machine, paths, copy, source)),
             source=source,
             needed_standbys=kept.needed_standbys,
@@ -153,9 +162,9 @@ class Restorer(ABC):
             tail=await copy_facts.count_own_commits(machine, paths, copy, source),
             other_log=await self._has_diverged_wal(kept, primary, copy, source),
         )
-        seen = await copy_facts.subtract_saved_wal(machine, seen, paths, self.capabilities)
+        facts = await copy_facts.subtract_saved_wal(machine, facts, paths, self.capabilities)
         return await copy_facts.add_expected_wal(
-            seen, paths, lambda: self.ask_position(kept, primary), self.capabilities
+            facts, paths, lambda: self.ask_position(kept, primary), self.capabilities
         )
 
     async def _has_diverged_wal(
@@ -178,7 +187,10 @@ class Restorer(ABC):
             raise
 
     async def check_method(self, kept: KeptInstance, method: str, node: NodeSeen) -> None:
-        """Raise ``DeploymentError`` if the copy could not log in at its primary, or not start, whatever its data."""
+        """Raise ``DeploymentError`` if restoring the instance ``kept`` is futile, whatever data it gets.
+
+        That is so if the primary refuses its replication login, or if a test start of its server fails.
+        """
         await self.check_login(kept, str(node.servers[kept.name].primary))
         if method == "restart" and kept.name not in node.failed:
             return  # the cluster's own start takes no longer than a test
@@ -186,7 +198,7 @@ class Restorer(ABC):
             raise self._explain_failed_start(kept.name, complaint)
 
     async def check_login(self, kept: KeptInstance, peer: str, pattern: str = ".") -> None:
-        """Log in at a peer as a standby, and raise ``DeploymentError`` for a refusal that matches the pattern."""
+        """Try a replication login for the instance ``kept`` at ``peer``; raise if the error matches ``pattern``."""
         refusal = await replicator.refusal(self.machine, kept.others[peer], kept.port, kept.paths)
         if re.search(pattern, refusal):
             hint = f"check the network path to {peer} and its pg_hba.conf"
@@ -230,10 +242,13 @@ class Restorer(ABC):
             steps, began = await self.plan(), time.monotonic()
 
     def confirm_losses(self, steps: Steps) -> None:  # noqa: B027 - an unattended plan has refused such losses
-        """Raise ``NotConfirmed`` unless the administrator accepts the ``loss`` of each step."""
+        """Do nothing by default; an override raises ``NotConfirmed`` unless the user accepts losing commits."""
 
     async def _attempt(self, steps: Steps) -> dict[str, str]:
-        """Carry out the steps until a method fails, and return instance → failed method."""
+        """Run the restore steps until a method, such as a rewind, fails; return instance → the failed method.
+
+        The result is empty on success. ``PAGE_CHECK`` stands for a copy with data pages beyond the end of its WAL.
+        """
         self.confirm_losses(steps)
         methods = {step.instance: step.action for step in steps if step.action in METHODS}
         last_start = [step for step in steps if step.action in {"start-cluster", "clean-up"}][-1:]
@@ -262,7 +277,10 @@ class Restorer(ABC):
         return {}
 
     async def _record_event(self, step: RestoreStep) -> None:
-        """Log a step as an event. Unattended and without ``accept_loss``, no confirmed commit is discarded."""
+        """Write a destructive restore step to the journal, tagged for the event log with the number of lost commits.
+
+        An automatic restore without ``accept_loss`` discards no confirmed commit, and the line then says so.
+        """
         text = step.text.partition("; ")[0]
         may_lose = self.capabilities.is_attended or self.settings.instance(step.instance).accepts_loss
         if step.discards_wal and not may_lose:
@@ -289,11 +307,11 @@ class Restorer(ABC):
                 await self.change_data(self.settings.instance(step.instance), step, note)
 
     async def clean_up(self, kept: KeptInstance) -> None:
-        """Let Pacemaker try the instance on the node again."""
+        """Reset the fail count of the instance ``kept`` on this node, so that Pacemaker tries to start it again."""
         await self.tell_pacemaker(kept, ["crm_resource", "--cleanup", "--resource", kept.name, "--node", self.node])
 
     async def change_data(self, kept: KeptInstance, step: RestoreStep, note: Note) -> None:
-        """Carry out a step on one copy's files."""
+        """Carry out a restore step on the local data or server of the instance ``kept``; ``note`` gets progress."""
         machine, paths = self.machine, kept.paths
         match step.action:
             case "save-wal" if step.wal:
@@ -330,7 +348,10 @@ class Restorer(ABC):
                 raise AssertionError(f"{step.action} was planned without the capability for it")
 
     async def _keep_data(self, kept: KeptInstance, step: RestoreStep, note: Note) -> None:
-        """Make the existing data a standby's: check its pages after a crash, and undo an interrupted restore."""
+        """Turn the existing data of the instance ``kept`` into a standby's, without copying anything.
+
+        After a crash its pages are checked first. The leftovers of an interrupted restore are undone.
+        """
         machine, paths = self.machine, kept.paths
         if step.fork:
             await check_pages(machine, paths, step.fork, note)
@@ -339,7 +360,11 @@ class Restorer(ABC):
         await make_standby(machine, paths)
 
     async def copy_data(self, kept: KeptInstance, primary: str, note: Note) -> None:
-        """Take a base backup, give it the node's own files, and remove the records of the old data."""
+        """Replace the local data of the instance ``kept`` with a base backup from the node ``primary``.
+
+        The node's own configuration and certificates in the data directory are carried over, and the recorded system
+        identifier of the old data is deleted.
+        """
         forget = [Command(argv, user=None) for argv in (forget_identifier_command(kept.name), flush_command(RECORDS))]
         finish = (*forget, Command(["rm", "-f", kept.paths.rewinder]), own_files.as_command(kept.paths, "put-back"))
         await own_files.handle(self.machine, kept.paths, "save")
@@ -361,12 +386,15 @@ class Restorer(ABC):
         return missing
 
     async def _wait_for(self, holds: Callable[[NodeSeen], bool], what: str, note: Note) -> None:
-        """Wait for a state of the node, as long as its servers make progress.
+        """Wait until ``holds`` is true of the node's state, as long as its servers make progress.
 
-        Pacemaker exits if the coordinator does not admit it, as after the node was lost while the coordinator was
-        fetching its configuration. That says nothing about the data, and the next start is admitted.
+        Pacemaker is started again if it exits. It does so if the DC does not admit it, as after the node was lost
+        while the DC was fetching its configuration. That says nothing about the data, and the next start is admitted.
         """
-        meter, node = Meter(self.machine, servers=[kept.paths.data for kept in self.instances]), NodeSeen(self.node)
+        meter, node = (
+            Meter(self.machine, servers=[instance.paths.data for instance in self.instances]),
+            NodeSeen(self.node),
+        )
 
         async def observe_once() -> bool:
             nonlocal node
@@ -408,7 +436,11 @@ class StreamingWatch:
         return bool(self.hopeless) or not self.waiting
 
     def _is_hopeless(self, name: str, now: float, node: NodeSeen) -> bool:
-        """Say whether a standby has failed or its replay is stuck; replay from an archive is progress too."""
+        """Say whether the standby of the instance ``name`` has failed, or replayed nothing for ``STREAM_S`` s.
+
+        Each replay LSN is recorded with the time ``now`` at which it first appears; replay from an archive counts
+        too.
+        """
         server = node.servers[name]
         if server.in_recovery is None:
             return name in node.failed
@@ -417,13 +449,11 @@ class StreamingWatch:
 
 def find_unreadable_file(output: str) -> str:
     """Return the file that the primary could not read, according to pg_basebackup's output; empty if none."""
-    found = re.search(r'ERROR:.*could not open (?:file|directory) "([^"]+)": Permission denied', output)
-    return found[1] if found else ""
+    match = re.search(r'ERROR:.*could not open (?:file|directory) "([^"]+)": Permission denied', output)
+    return match[1] if match else ""
 
 
 def explain_unreadable_file(primary: str, instance: str, file: str) -> DeploymentError:
     """Return the error for a file that the primary's server cannot read."""
     what = f"{instance}: its server can't read {file}, so its data can't be copied"
-    return DeploymentError(
-        what, where=primary, hint="make postgres the owner of that file, and repeat the command"
-    )
+    return DeploymentError(what, where=primary, hint="make postgres the owner of that file, and repeat the command")

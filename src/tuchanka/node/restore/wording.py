@@ -18,6 +18,7 @@ def explain_choice(seen: Seen, choice: MethodChoice) -> str:
 
 
 def _explain_cause(seen: Seen, data: ControlData, choice: MethodChoice) -> str:
+    """Return the clause for the user that spells out ``choice.cause``, the reason for a copy's restore method."""
     source = seen.source
     behind = f"its timeline {data.timeline} up to {seen.reached} is a part of the primary's history"
     forked = f"its timeline {data.timeline} ends at {seen.reached}, but the primary left that timeline at "
@@ -49,7 +50,10 @@ def _explain_cause(seen: Seen, data: ControlData, choice: MethodChoice) -> str:
 
 
 def _describe_replay(seen: Seen, data: ControlData, gap: str) -> str:
-    """Describe the WAL that a restarted copy has to replay; the primary lacks it from the segment ``gap`` on."""
+    """Return the end of a sentence on how much WAL a restarted standby has to replay.
+
+    ``gap`` is the first segment that only the archive still has, or empty.
+    """
     text = "" if data.timeline == seen.source.timeline else f", which left that timeline at {seen.diverged}"
     text += f"; {size(max(lsn(seen.source.position) - lsn(seen.reached), 0))} of WAL remain to be replayed"
     if seen.source.segments is None:
@@ -68,6 +72,7 @@ def _describe_gap(seen: Seen, segment: str) -> str:
 
 
 def _describe_difference(seen: Seen) -> str:
+    """Return the phrase that completes "its WAL …" for a copy whose WAL is not known to match the primary's."""
     return f"{'differs from' if seen.other_log else 'cannot be compared with'} the primary's"
 
 
@@ -115,7 +120,7 @@ def explain_own_commits(seen: Seen, reason: OwnCommits) -> str:
 
 
 def explain_doubt(seen: Seen, doubt: Doubt) -> str:
-    """Return why a copy needs an administrator, which continues the instance's name."""
+    """Return why a copy may not be restored automatically, as a phrase that follows the instance's name."""
     confirmed = seen.tail.describe_confirmed(seen.source.origins)
     return {
         Doubt.NOT_AUTOMATIC: "needs a rewind or a new copy, and an administrator must decide this",

@@ -40,6 +40,10 @@ class Observer:
             time.sleep(SOON_S if is_awaited else EVERY_S)
 
     def _find_role(self) -> Role:
+        """Query the local server and Corosync, and return the server's role; its name is empty without an answer.
+
+        The role is confirmed only with quorum, and that of a primary only if Pacemaker has promoted it.
+        """
         row = self._session.ask(ROLE, prepare=True)
         quorum = self._quorum.is_quorate()
         is_quorate, is_inquorate = quorum is True, quorum is False
@@ -58,7 +62,9 @@ class Observer:
         """Say whether Pacemaker has promoted the instance on this node, and on no other."""
         locate = ["crm_resource", "--locate", f"--resource={self._instance}-clone"]
         try:
-            said = subprocess.run(locate, capture_output=True, encoding="utf-8", timeout=LOCATE_S, check=False).stdout
+            output = subprocess.run(
+                locate, capture_output=True, encoding="utf-8", timeout=LOCATE_S, check=False
+            ).stdout
         except subprocess.TimeoutExpired:
             return False
-        return re.findall(r"running on: (\S+) (?:Promoted|Master)", said) == [self._node]
+        return re.findall(r"running on: (\S+) (?:Promoted|Master)", output) == [self._node]

@@ -59,7 +59,10 @@ class Reporter:
         self._files, self._versions = (Path(settings.certificate), Path(settings.key)), list[int]()
 
     def format_report(self, seen_at: float, role: Role) -> str:
-        """Return a line with the role, and with the certificate and its key if ``apply`` has renewed them."""
+        """Return the JSON line that tells the HTTP process the role polled at ``seen_at``.
+
+        The line also has the TLS certificate and key if their files have changed since the last call.
+        """
         versions = [file.stat().st_ctime_ns for file in self._files]
         pem = "".join(file.read_text(encoding="ascii") for file in self._files if versions != self._versions)
         self._versions = versions
@@ -67,6 +70,7 @@ class Reporter:
 
 
 def _load_context(pem: str) -> ssl.SSLContext:
+    """Return a TLS server context for a certificate and its key in ``pem``, without writing them to disk."""
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     with file_in_memory(pem.encode()) as descriptor:
         context.load_cert_chain(f"/proc/self/fd/{descriptor}")
@@ -79,6 +83,7 @@ class RoleServer(BoundedServer):
     allow_reuse_port = True  # a second process shares the port while the unit restarts: see restart.sh
 
     def __init__(self, settings: Settings) -> None:
+        """Load the certificates, and listen for load balancers' role checks; the role is unknown at first."""
         self.settings, self.seen = settings, (0.0, Role())
         self._context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
         self._context.load_cert_chain(settings.certificate, settings.key)
@@ -87,7 +92,7 @@ class RoleServer(BoundedServer):
 
     @property
     def role(self) -> Role:
-        """The last role that was reported, if that is fresh."""
+        """The local server's last reported role; an unknown role if that report is older than ``FRESH_S`` seconds."""
         since, role = self.seen
         return role if time.monotonic() - since < FRESH_S else Role()
 
@@ -145,7 +150,7 @@ class RoleHandler(BaseHTTPRequestHandler):
 
 
 def _serve_unprivileged(server: RoleServer, reports: Iterator[str]) -> None:
-    """Answer requests until the reports end."""
+    """Drop root, and serve role checks in a thread while feeding the server the ``reports``, until those end."""
     if os.geteuid() == 0:
         user = pwd.getpwnam(UNPRIVILEGED)
         os.setgroups([])
@@ -158,7 +163,10 @@ def _serve_unprivileged(server: RoleServer, reports: Iterator[str]) -> None:
 
 
 def serve_roles(settings: Settings, looks: Iterable[tuple[float, Role]]) -> None:
-    """Fork the HTTP server, and pipe it the (time, role) ``looks``, not yet connected, until either process ends."""
+    """Fork an unprivileged HTTP server, and pipe it each (time, role) of ``looks`` until either process ends.
+
+    ``looks`` must not have opened its connections yet, or the child would inherit them.
+    """
     server, reporter = RoleServer(settings), Reporter(settings)
     reading, writing = os.pipe()
     if os.fork() == 0:
@@ -175,7 +183,7 @@ def serve_roles(settings: Settings, looks: Iterable[tuple[float, Role]]) -> None
 
 
 def main() -> None:
-    """Serve until the unit is stopped."""
+    """Serve load balancers' HTTP checks of one instance's role; the argument is the JSON settings file."""
     settings = Settings(**json.loads(Path(sys.argv[1]).read_text(encoding="utf-8")))
     session = Session(settings.sockets, settings.server_port, "role-check")
     serve_roles(settings, Observer(settings.instance, settings.node, session).observe())

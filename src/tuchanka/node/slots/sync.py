@@ -77,6 +77,7 @@ class SlotSync:
     """Watches one copy. A statement that fails is in the server's log, and is repeated after the next look."""
 
     def __init__(self, sockets: str, settings: SyncSettings) -> None:
+        """Prepare to keep failover slots synchronized on a local server; ``sockets`` is its socket directory."""
         self._sockets, self._settings = sockets, settings
         self._session = Session(sockets, settings.port, "slot-guard")
         self._standbys = set(settings.standbys.values())
@@ -86,11 +87,15 @@ class SlotSync:
         self._loaded = ""
 
     def watch(self) -> NoReturn:
-        """Maintain the copy until the unit is stopped."""
+        """Keep the synchronization of failover slots working on the local server, forever."""
         repeat_maintenance(self.maintain, f"the failover slots on port {self._settings.port}", EVERY_S)
 
     def maintain(self) -> None:
-        """Look at the server once, and do what its role requires."""
+        """Query the local server once, and do what slot synchronization needs in its role.
+
+        A standby gets its slotsync worker woken, and unsynchronized failover slots dropped. A primary gets
+        ``synchronized_standby_slots`` set to the standbys that logical consumers must wait for.
+        """
         settings, data = self._settings, find_data(self._sockets, self._settings.port)
         if settings.passfile and Path(settings.cluster_passfile).exists():
             # The cluster's line matches only replication connections, and the worker connects to a database.
@@ -100,23 +105,27 @@ class SlotSync:
         if not data or not row:
             self._handle_silence(data)
             return
-        look = Look(**json.loads(row[0]))
-        self._answered_at, self._consumers = time.monotonic(), look.consumers
+        status = Look(**json.loads(row[0]))
+        self._answered_at, self._consumers = time.monotonic(), status.consumers
         if settings.own_slot:
-            self._renew_stream_slots(look)
-        if look.is_standby:
-            self._drive_worker(look, data)
-            if look.receives and look.has_namesakes:
+            self._renew_stream_slots(status)
+        if status.is_standby:
+            self._drive_worker(status, data)
+            if status.receives and status.has_namesakes:
                 self._session.ask(DROP_NAMESAKES)
             # A standby names all other nodes, so that consumers wait from the first moment after its promotion.
-            self._configure(render_overrides(settings, self._standbys, has_slot=self._has_slot_on_primary(look)))
+            self._configure(render_overrides(settings, self._standbys, has_slot=self._has_slot_on_primary(status)))
             return
-        self._configure(render_overrides(settings, choose_awaited(settings, look.streaming, look.standby_names)))
-        if look.needs_snapshot:  # an idle primary never writes the record by which a slot's catalog_xmin advances
+        self._configure(render_overrides(settings, choose_awaited(settings, status.streaming, status.standby_names)))
+        if status.needs_snapshot:  # an idle primary never writes the record by which a slot's catalog_xmin advances
             self._session.ask("select pg_log_standby_snapshot()")
 
     def _handle_silence(self, data: Path | None) -> None:
-        """Prepare a stopped server's start, and end the consumers for which a shutdown would wait without limit."""
+        """Handle a server that does not answer; ``data`` is its data directory, or ``None`` if it is stopped.
+
+        A stopped server gets the settings for its next start. In a stopping server, the WAL senders of logical
+        consumers are terminated, because the shutdown would wait for them without limit.
+        """
         if data is None:
             self._loaded = ""
             update_file(self._settings.overrides, render_overrides(self._settings, self._standbys))
@@ -127,13 +136,21 @@ class SlotSync:
                 send_signal(self._consumers.pop(), data, signal.SIGTERM)
 
     def _renew_stream_slots(self, look: Look) -> None:
-        """Keep a slot for each other node. A new slot retains neither WAL nor rows until its standby connects."""
+        """Drop stale physical slots, and create one for each other node; ``look`` is the server's status.
+
+        A new slot retains neither WAL nor rows until its standby connects.
+        """
         for slot in look.stale:
             self._session.ask(f"select pg_drop_replication_slot('{slot}')")
         for slot in self._standbys - ({*look.present} - {*look.stale}):
             self._session.ask(f"select pg_create_physical_replication_slot('{slot}')")
 
     def _has_slot_on_primary(self, look: Look) -> bool:
+        """Say whether this standby's physical slot exists on the primary; true if Patroni manages the slots.
+
+        ``look`` is the standby's status. If the primary is not asked or does not answer, ``primary_slot_name``
+        decides.
+        """
         if not self._settings.own_slot:
             return True
         if (look.has_slot and look.receives) or not look.conninfo:
@@ -144,7 +161,10 @@ class SlotSync:
         return row == ["1"] if row else look.has_slot
 
     def _drive_worker(self, look: Look, data: Path) -> None:
-        """Wake the worker, which sleeps for up to 30 s, or end a worker that waits for a lost primary."""
+        """Wake the standby's slotsync worker, which sleeps for up to 30 s, or end it if it hangs on a lost primary.
+
+        ``look`` is the standby's status, and ``data`` its data directory.
+        """
         now = time.monotonic()
         is_stuck = look.is_worker_asking and (look.is_promotion_waiting or now > self._worker_free_at + STUCK_S)
         if is_stuck or not look.is_worker_asking:
@@ -154,6 +174,7 @@ class SlotSync:
             send_signal(look.worker, data, signal.SIGTERM if is_stuck else signal.SIGUSR1)
 
     def _configure(self, text: str) -> None:
+        """Write ``text`` to the file that postgresql.conf includes, and reload the server unless it has that text."""
         if update_file(self._settings.overrides, text) or text != self._loaded:
             self._loaded = text if self._session.ask("select pg_reload_conf()") else ""
 

@@ -53,7 +53,7 @@ class TimeoutSettings:
 
 
 def read_timeout_settings(text: str) -> TimeoutSettings:
-    """Read a copy's settings from their JSON."""
+    """Parse the JSON file in which slot-guard is told a server's replication timeouts."""
     fields = json.loads(text)
     fields.pop("login", None)  # the previous release has written that key
     return TimeoutSettings(**fields)
@@ -68,12 +68,13 @@ class TimeoutKeeper:
     """Watches one copy."""
 
     def __init__(self, sockets: str, settings: TimeoutSettings) -> None:
+        """Prepare to manage a local server's replication timeouts; ``sockets`` is its socket directory."""
         self._sockets, self._settings = sockets, settings
         self._next_attempt_at, self._has_role_default = 0.0, False
         self._owes_reload = False
 
     def watch(self) -> NoReturn:
-        """Maintain the copy until the unit is stopped."""
+        """Keep the cluster's short replication timeouts away from logical consumers and subscriptions, forever."""
         repeat_maintenance(self.maintain, f"the timeouts on port {self._settings.port}", EVERY_S)
 
     def maintain(self) -> None:
@@ -96,14 +97,20 @@ class TimeoutKeeper:
                 self._end_consumers(data, pid)
 
     def _set_role_default(self) -> None:
-        """Give roles the default ``wal_sender_timeout``; Patroni's standbys set none, and need the server's."""
+        """Give logical consumers PostgreSQL's default ``wal_sender_timeout`` by ALTER ROLE ALL; retry on later calls.
+
+        The server's own short value has to stay, because Patroni's standbys ask for none.
+        """
         if not self._has_role_default and time.monotonic() >= self._next_attempt_at:
             self._next_attempt_at = time.monotonic() + RETRY_S
             with closing(Session(self._sockets, self._settings.port, "slot-guard")) as session:
                 self._has_role_default = session.ask(SET_ROLE_DEFAULT) is not None
 
     def _end_consumers(self, data: Path, postmaster: int) -> None:
-        """Let a consumer delay a shutdown only for the cluster's timeout. Under Pacemaker the agent does that."""
+        """Terminate the WAL senders of logical consumers once a shutdown has lasted for ``wal_sender_timeout``.
+
+        ``postmaster`` is the stopping server's PID. Under Pacemaker the resource agent does this instead.
+        """
         with suppress(FileNotFoundError, ProcessLookupError):  # the server has stopped
             if time.time() < (data / "postmaster.pid").stat().st_mtime + self._settings.sender_timeout_ms / 1000:
                 return
