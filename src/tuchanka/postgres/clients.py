@@ -39,44 +39,45 @@ class Place:
 
     @property
     def _choice(self) -> dict[str, str]:
+        """The connection option ``target_session_attrs``; empty if any server will do."""
         return {} if self.attributes == "any" else {"target_session_attrs": self.attributes}
 
     @property
     def uri(self) -> str:
-        """For any driver: options that one of them doesn't know, it sends to the server, which refuses them."""
+        """The connection URI for any driver; it lacks timeouts, as a driver's unknown options make a login fail."""
         role, database = quote(self.role, safe=""), quote(self.database, safe="")
         options = urlencode({**self._choice, **self.tls}, safe="/", quote_via=quote)
         return f"postgresql://{role}{role and '@'}{self._servers}/{database}{options and '?'}{options}"
 
     @property
     def libpq(self) -> str:
-        """For psql and everything else that is made with libpq."""
+        """The connection URI for psql and other libpq clients, with timeouts that detect a dead server."""
         return f"{self.uri}{'&' if self._choice or self.tls else '?'}{urlencode(PATIENCE)}"
 
     @property
     def jdbc(self) -> str:
-        """For pgjdbc."""
+        """The JDBC URL for pgjdbc, with the wanted server role, TLS, and timeouts that detect a dead server."""
         choice = {"targetServerType": JDBC_SERVER_TYPES[self.attributes]} if self._choice else {}
         options = urlencode({**({"user": self.role} if self.role else {}), **choice, **self.tls, **JDBC_PATIENCE})
         return f"jdbc:postgresql://{self._servers}/{quote(self.database, safe='')}?{options}"
 
     @property
     def pgpass(self) -> str:
-        """A line of ``~/.pgpass`` for each host, but for the password."""
-        names = (one.replace("\\", r"\\").replace(":", r"\:") for one in (self.database, self.role or "USER"))
+        """A line of ``~/.pgpass`` for each host, with the placeholder PASSWORD."""
+        names = (name.replace("\\", r"\\").replace(":", r"\:") for name in (self.database, self.role or "USER"))
         rest = ":".join((str(self.port), *names, "PASSWORD"))
         return "\n".join(f"{host}:{rest}" for host in self.host.split(","))
 
     @property
     def environment(self) -> Mapping[str, str]:
-        """The variables that libpq reads."""
-        found = {"PGHOST": self.host, "PGPORT": str(self.port), "PGDATABASE": self.database}
-        found |= {"PGUSER": self.role} if self.role else {}
-        found |= {"PGTARGETSESSIONATTRS": self.attributes} if self._choice else {}
-        found |= {f"PG{name.upper()}": value for name, value in self.tls.items()}
-        return found | ({"PGCONNECT_TIMEOUT": str(PATIENCE["connect_timeout"])} if "," in self.host else {})
+        """The environment variables (PGHOST and so on) with which libpq connects here."""
+        variables = {"PGHOST": self.host, "PGPORT": str(self.port), "PGDATABASE": self.database}
+        variables |= {"PGUSER": self.role} if self.role else {}
+        variables |= {"PGTARGETSESSIONATTRS": self.attributes} if self._choice else {}
+        variables |= {f"PG{name.upper()}": value for name, value in self.tls.items()}
+        return variables | ({"PGCONNECT_TIMEOUT": str(PATIENCE["connect_timeout"])} if "," in self.host else {})
 
     @property
     def exports(self) -> str:
-        """The variables as a shell reads them."""
+        """The environment variables for libpq, as shell assignments on one line."""
         return " ".join(f"{name}={shlex.quote(value)}" for name, value in self.environment.items())

@@ -62,11 +62,12 @@ def instance_files(
     following: str = "",
     spares_consumers: bool = False,
 ) -> dict[str, File]:
-    """Return path → file of one instance on one of its nodes.
+    """Return path → file of an instance's configuration on a node: postgresql.conf, pg_hba.conf and others.
 
-    ``manager``: Patroni itself says whom a standby follows, and asks its own server as a standby would.
-    ``overrides`` and ``following`` are files that postgresql.conf includes last, if they exist. With
-    ``spares_consumers``, the standbys ask for the cluster's ``wal_sender_timeout``, and others get the default.
+    ``manager`` is what starts the server; "its keeper" is a replica's service. Patroni itself says whom a standby
+    follows, and asks its own server as a standby would. ``overrides`` and ``following`` are files that
+    postgresql.conf includes last, if they exist. With ``spares_consumers``, only the standbys get the cluster's short
+    ``wal_sender_timeout``, and logical consumers the default.
     """
     paths = instance.paths
     members = [cluster.node(name) for name in instance.nodes]
@@ -161,7 +162,7 @@ def list_secret_settings(settings: Mapping[str, str]) -> list[str]:
 
 
 def locate_primary(topology: Topology, instance: Instance, node: str) -> str:
-    """Return the words of a connection string by which a standby on ``node`` finds its primary.
+    """Return the part of ``primary_conninfo`` by which a standby on ``node`` finds its primary.
 
     Without a VIP these are the other nodes. If there are several, the resource agent overrides the list with the
     primary's address, because a WAL receiver waits without end for a host that accepts connections and is silent.

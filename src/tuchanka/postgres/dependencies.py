@@ -87,7 +87,10 @@ def render_probe(instance: Instance, *, is_complete: bool = False) -> str:
 
 
 def parse_inventory(text: str) -> Inventory:
-    """Parse the probe's output; without its last line nothing is known."""
+    """Parse the output of dependencies.pl into the extensions, libraries, locales and files that a server needs.
+
+    Without the last line, which counts the unread databases, the inventory is marked as unknown.
+    """
     *rows, last = ([*map(unquote, line.split(" "))] for line in text.splitlines() or [""])
     if last[0] != "unread" or not last[1:]:
         return Inventory(unknown="the server's catalogs could not be read")
@@ -148,10 +151,10 @@ async def find_lacking(
     argv = ["perl", "-", "find", f"{instance.paths.programs}/pg_config"]
     for name in SEARCH_PATHS:
         argv += ("place", f"{name}={instance.settings.get(name, '')}")
-    keys = {own: ("file", own.path) if own.path.startswith("/") else (own.kind, own.name) for own in wanted}
+    keys = {need: ("file", need.path) if need.path.startswith("/") else (need.kind, need.name) for need in wanted}
     argv += (word for key in keys.values() for word in key)
-    found = parse_inventory((await machine.run(argv, stdin=PROBE.encode(), user=user)).stdout).dependencies
-    missing = {(own.kind, own.name) for own in found if not own.path}
+    probed = parse_inventory((await machine.run(argv, stdin=PROBE.encode(), user=user)).stdout).dependencies
+    missing = {(need.kind, need.name) for need in probed if not need.path}
     return [dependency for dependency, key in keys.items() if key in missing]
 
 
@@ -173,7 +176,7 @@ async def check_named_extensions(machine: Runner, instance: Instance) -> None:
 
 
 def list_for_version(inventory: Inventory, version: int) -> list[Dependency]:
-    """Return what another major version must have to serve the same databases."""
+    """Return the extensions, libraries and dictionaries that a major ``version`` needs for the same databases."""
     return [
         Dependency(
             need.kind,

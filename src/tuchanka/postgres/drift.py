@@ -17,18 +17,18 @@ OF_NODE = frozenset({"listen_addresses", "ssl_cert_file", "ssl_key_file"})
 
 def find_drift(standby: Facts, primary: Facts, accepted: Collection[str] = ()) -> Iterator[Finding]:
     """Yield each parameter that ALTER SYSTEM has set on either server, and whose value differs on the other."""
-    here, there = ((server.files or {}).get("settings") for server in (standby, primary))
-    if here is None or there is None:
+    of_standby, of_primary = ((server.files or {}).get("settings") for server in (standby, primary))
+    if of_standby is None or of_primary is None:
         return
-    for name in sorted({*here, *there} - OF_ROLE - {*map(str.lower, accepted)}):
-        own, other = here.get(name, {}), there.get(name, {})
-        altered = [who for who, setting in (("this node", own), ("the primary", other)) if setting.get("altered")]
+    for name in sorted({*of_standby, *of_primary} - OF_ROLE - {*map(str.lower, accepted)}):
+        local, remote = of_standby.get(name, {}), of_primary.get(name, {})
+        altered = [who for who, setting in (("this node", local), ("the primary", remote)) if setting.get("altered")]
         if not altered or name.startswith("recovery_target") or (name in OF_NODE and len(altered) == 2):
             continue
-        if (own.get("value"), own.get("digest")) != (other.get("value"), other.get("digest")):
+        if (local.get("value"), local.get("digest")) != (remote.get("value"), remote.get("digest")):
             yield Finding(
                 "drift",
-                f"would change {name} in a failover{_format_values(other, own)}, because of ALTER SYSTEM on "
+                f"would change {name} in a failover{_format_values(remote, local)}, because of ALTER SYSTEM on "
                 + " and ".join(altered),
                 "set it in the topology and reset it on the nodes, or set the same value on every node; if the "
                 "difference is intended, list the parameter in the instance's 'accept'",

@@ -57,7 +57,7 @@ _DURATION = re.compile(
 
 
 def limit(text: str) -> str | None:
-    """Return ``none`` for a time of 0, else ``some``, or ``None`` where the server would refuse to start.
+    """Classify a timeout setting: ``"none"`` if it is 0 (off), ``"some"`` if it is set, ``None`` if it is invalid.
 
     Source: ``parse_int`` in ``src/backend/utils/misc/guc.c``.
     """
@@ -96,6 +96,7 @@ class Guarded:
 
 
 def _loss(consequence: str, *guarantees: Guarantee) -> Loss:
+    """Return the record that a setting gives up these durability ``guarantees``, with its ``consequence``."""
     return Loss(frozenset(guarantees), consequence)
 
 
@@ -184,7 +185,7 @@ GUARDED: Mapping[str, Guarded] = MappingProxyType(
 
 
 def guarded(name: str) -> Guarded | None:
-    """Return what is known of a name of ``settings``; ``app.fsync`` counts as ``fsync``.
+    """Return how a parameter can endanger commits or pages, or ``None``; ``app.fsync`` counts as ``fsync``.
 
     A dotted name reads like the parameter of one role or one database. PostgreSQL takes it for a parameter of an
     extension and ignores it, but a reader of the file believes what it says.
@@ -203,27 +204,27 @@ class Weakness:
 
 
 def effective(instance: Instance) -> dict[str, str | None]:
-    """Return guarded name → the value in force, in one word; ``None`` for what is no value of it.
+    """Return parameter → normalized value for the settings that protect data, such as fsync; ``None`` if invalid.
 
-    They are the parameters, in the order of ``GUARDED``, and then the dotted names of ``guarded``.
+    Defaults are included, in the order of ``GUARDED``. Dotted names such as ``app.fsync`` follow.
     """
-    values = {name: known.usual for name, known in GUARDED.items()} | dict(instance.settings)
-    return {name: known.read(value) for name, value in values.items() if (known := guarded(name))}
+    values = {name: parameter.usual for name, parameter in GUARDED.items()} | dict(instance.settings)
+    return {name: parameter.read(value) for name, value in values.items() if (parameter := guarded(name))}
 
 
 def weaknesses(instance: Instance) -> tuple[Weakness, ...]:
-    """Return every setting that gives up a guarantee, in the order of ``effective``, accepted or not."""
-    found = []
+    """Return the instance's settings that endanger commits or pages, such as fsync = off, even if it accepts them."""
+    unsafe = []
     for name, value in effective(instance).items():
-        known = guarded(name)
-        if value is None or known is None or (known.synchronous and instance.synchronous is None):
+        parameter = guarded(name)
+        if value is None or parameter is None or (parameter.synchronous and instance.synchronous is None):
             continue
-        loss = known.losses.get(value)
+        loss = parameter.losses.get(value)
         if loss:
-            found.append(Weakness(name, value, loss.guarantees, loss.consequence))
-    return tuple(found)
+            unsafe.append(Weakness(name, value, loss.guarantees, loss.consequence))
+    return tuple(unsafe)
 
 
 def given_up(instance: Instance) -> frozenset[Guarantee]:
-    """Return the guarantees that the instance's settings give up."""
+    """Return which of "durable", "replicated" and "undamaged" the instance's settings (fsync = off, say) give up."""
     return frozenset(guarantee for weakness in weaknesses(instance) for guarantee in weakness.guarantees)

@@ -32,7 +32,7 @@ def default_settings(instance: Instance) -> dict[str, str]:
 
 
 def destinations(instance: Instance) -> dict[str, str]:
-    """Return ``log_destination`` with the journal added, if the instance's settings affect it."""
+    """Return ``log_destination`` with syslog added; empty unless the instance sets it or ``logging_collector``."""
     if not has_collector(instance) and "log_destination" not in instance.settings:
         return {}
     files = (_formats(instance) or ["stderr"]) if has_collector(instance) else []
@@ -50,5 +50,6 @@ def find_problem(instance: Instance) -> tuple[str, str] | None:
 
 
 def _formats(instance: Instance) -> list[str]:
+    """Return the distinct entries of the instance's ``log_destination``, except syslog."""
     names = (name.strip().lower() for name in instance.settings.get("log_destination", "").split(","))
     return [name for name in dict.fromkeys(names) if name not in {"", JOURNAL}]

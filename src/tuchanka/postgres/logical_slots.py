@@ -27,9 +27,10 @@ def list_guard_state(instance: Instance) -> tuple[str, str]:
 
 
 def derive_sync_settings(instance: Instance, node: str, *, stack_has_slots: bool) -> SyncSettings | None:
-    """Return what slot-guard is told about a copy, if its instance has ``failover_slots``.
+    """Return the settings with which slot-guard keeps failover slots synchronized on a node; ``None`` if that is off.
 
-    A stack that has its own slots for the standbys also chooses the synchronous standbys.
+    ``stack_has_slots`` is true for Patroni, which has its own slots for the standbys, and chooses the synchronous
+    ones.
     """
     if not instance.failover_slots:
         return None
@@ -81,14 +82,17 @@ def judge_slots(
 
 
 def _is_valid(slot: Slot) -> bool:
+    """Say whether a replication slot is not invalidated; ``why`` is its ``invalidation_reason``."""
     return slot["status"] != "lost" and not slot.get("why")
 
 
 def _is_copy(copy: Slot, slot: Slot) -> bool:
+    """Say whether a standby's slot ``copy`` is a valid, synchronized copy of the primary's ``slot``."""
     return bool(copy["name"] == slot["name"] and copy.get("synced") and _is_valid(copy))
 
 
 def _find_lasting_obstacle(instance: Instance, slot: Slot) -> str:
+    """Return why a logical slot will not reach the standbys by waiting; empty if its synchronization is set up."""
     if not _is_valid(slot):
         return "it is invalid"
     if instance.postgresql < SYNC_SINCE:
@@ -101,6 +105,7 @@ def _find_lasting_obstacle(instance: Instance, slot: Slot) -> str:
 
 
 def _describe_delay(slot: Slot, lacking: Sequence[str]) -> str:
+    """Return why a logical slot would not survive a failover yet; ``lacking`` are the standbys without it."""
     if not lacking:
         return "no standby is available"
     advice = "" if slot["active"] else ", which may need its consumer to run"

@@ -26,10 +26,10 @@ def list_cluster_logins(instance: Instance) -> tuple[str, ...]:
 
 
 def render_machine_rules(topology: Topology, instance: Instance) -> Iterator[str]:
-    """Yield the rules that admit the cluster's roles from the machines that use them.
+    """Yield the pg_hba.conf lines that admit tuchanka's roles (replication, pg_rewind, test client) by address.
 
-    The subscriber of a move or an upgrade may be any node. On servers, SSH forwards the heartbeat from a node of the
-    cluster, which may send from its VIP; a lab's heartbeat runs in the lab's own network.
+    Any node may replicate, as the subscriber in a migration or an upgrade. On servers, SSH forwards the test client
+    (heartbeat) from a node of the cluster, which may send from its VIP; in a lab, it runs in the lab's own network.
     """
     paths, cluster = instance.paths, topology.cluster_with_instance(instance.name)
     hosts: list[Node | Vip] = [node for any_cluster in topology.clusters for node in any_cluster.nodes]
@@ -43,7 +43,10 @@ def render_machine_rules(topology: Topology, instance: Instance) -> Iterator[str
 
 
 def render_refusals(instance: Instance) -> Iterator[str]:
-    """Yield the rules that precede those for ``client_networks``; none with ``privileged_clients``."""
+    """Yield the pg_hba.conf lines that reject postgres and tuchanka's own roles, before the lines that admit clients.
+
+    There are none if the instance allows ``privileged_clients``.
+    """
     if not instance.privileged_clients:
         yield "host all postgres all reject"
         yield f"host all {','.join(list_cluster_logins(instance))} all reject"

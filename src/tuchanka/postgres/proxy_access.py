@@ -33,7 +33,10 @@ def list_client_rules(topology: Topology, instance: Instance) -> tuple[str, ...]
 
 
 def find_proxy_rules(topology: Topology, instance: Instance) -> ProxyRules:
-    """Return the rules of the instance's proxies."""
+    """Return the access rules for PostgreSQL, PgBouncer and HAProxy that enforce pg_hba.conf behind a proxy.
+
+    A proxy hides its clients' addresses from the server. The rules are empty for an instance without a proxy.
+    """
     if not (proxy := instance.proxy):
         return ProxyRules((), (), (), (), ())
     declared, accepted = (
@@ -53,6 +56,7 @@ def find_proxy_rules(topology: Topology, instance: Instance) -> ProxyRules:
 
 
 def _list_service_rules(topology: Topology, instance: Instance, node: str, *, for_standbys: bool) -> list[str]:
+    """Return the pg_hba.conf lines of optional services such as Kerberos: for physical replication, or the rest."""
     lines = registry.hba(topology, topology.cluster_with_instance(instance.name), instance, node)
     return [line for line in lines if (parse_rule(line).databases == PHYSICAL) == for_standbys]
 
@@ -83,7 +87,10 @@ def find_heartbeat_source(topology: Topology, instance: Instance, proxy: str) ->
 
 
 def find_own_endpoint(topology: Topology, instance: Instance) -> Endpoint:
-    """Return the endpoint for tuchanka's own clients: the nodes, if HAProxy alone refuses those clients' address."""
+    """Return where tuchanka's test clients connect: the instance's usual endpoint, or else directly at its nodes.
+
+    They bypass an unpooled proxy whose HAProxy would refuse their source address.
+    """
     if instance.proxy and not instance.proxy.is_pooled:
         passing = find_proxy_rules(topology, instance).passing
         sources = (find_heartbeat_source(topology, instance, name) for name in instance.proxy.machines)

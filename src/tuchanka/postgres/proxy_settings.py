@@ -99,7 +99,7 @@ def derive_settings(instance: Instance, proxy: Proxy) -> dict[str, str]:
 
 
 def find_server_sslmode(instance: Instance, proxy: Proxy) -> str:
-    """Return how PgBouncer connects. It cannot verify the user's own certificate without ``ca_file``."""
+    """Return PgBouncer's sslmode towards PostgreSQL; without ``ca_file`` it can't verify a user's own certificate."""
     if not offers_tls(instance):
         return "prefer"
     has_own_certificate = not {"ssl", "ssl_cert_file"}.isdisjoint(instance.settings)

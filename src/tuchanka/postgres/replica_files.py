@@ -61,7 +61,7 @@ def render_conninfo(topology: Topology, instance: Instance, replica: str, standb
 
 
 def make_replica_settings(topology: Topology, name: str) -> files.ReplicaSettings:
-    """Return what the program on a replica knows."""
+    """Return the settings of the service that keeps the read-only replica ``name`` following its primaries."""
     cluster, replica = topology.find_replica(name)
     limits = {key: int(value) for key, value in replica.settings.items() if key[:4] == "max_" and value.isdecimal()}
     copies = tuple(describe_copy(topology, instance, name) for instance in cluster.instances)
@@ -69,7 +69,10 @@ def make_replica_settings(topology: Topology, name: str) -> files.ReplicaSetting
 
 
 def render_replica_files(topology: Topology, name: str) -> dict[str, File]:
-    """Return path → file of a machine; none unless it is a replica."""
+    """Return path → file for the read-only replica ``name``: PostgreSQL's and pgBackRest's settings, and its units.
+
+    The result is empty for any other machine.
+    """
     if not topology.is_replica(name):
         return {}
     (cluster, replica), view = topology.find_replica(name), view_as_node(topology, name)
@@ -79,15 +82,15 @@ def render_replica_files(topology: Topology, name: str) -> dict[str, File]:
             programs_conf(topology.archive, push_s=PUSH_S, fetch_s=FETCH_S, is_delayed=bool(replica.delay_s))
         )
     for instance, copy in zip(cluster.instances, view.clusters[0].instances, strict=True):
-        own = {"primary_conninfo": render_conninfo(topology, instance, name)}
-        own |= {"archive_mode": "off", "archive_command": ""}
-        following = replace(copy, settings={**copy.settings, **own})
+        overrides = {"primary_conninfo": render_conninfo(topology, instance, name)}
+        overrides |= {"archive_mode": "off", "archive_command": ""}
+        following = replace(copy, settings={**copy.settings, **overrides})
         rendered |= instance_files(view, view.clusters[0], following, name, TIMEOUTS, manager="its keeper")
     texts = {
         files.SETTINGS: json.dumps(asdict(make_replica_settings(topology, name)), indent=2) + "\n",
         f"{UNITS}/{files.KEEPER.format('')}": KEEPER,
         f"{UNITS}/{files.TARGET}": TARGET.format(
-            " ".join(files.KEEPER.format(one.name) for one in cluster.instances)
+            " ".join(files.KEEPER.format(replicated.name) for replicated in cluster.instances)
         ),
     }
     for unit in (files.SERVER, files.RESCUED):

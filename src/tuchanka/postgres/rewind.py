@@ -93,7 +93,10 @@ async def rewind(
 
 
 async def tidy(machine: Runner, source: Runner, paths: InstancePaths, port: int) -> None:
-    """Remove the pg_rewind password file from ``machine``, and the role from the primary; errors are ignored."""
+    """Clean up after pg_rewind: its password file on ``machine``, and its temporary role on the primary ``source``.
+
+    Errors are ignored.
+    """
     with contextlib.suppress(TuchankaError):
         await machine.run(["rm", "-f", paths.rewinder], user="postgres")
     with contextlib.suppress(TuchankaError):

@@ -86,7 +86,7 @@ def size_instance(topology: Topology, instance: Instance, nodes: Sequence[Hardwa
 
 
 def _choose_wal_settings(own: Mapping[str, object]) -> dict[str, str]:
-    """Return the settings for the WAL and its replay that do not depend on the hardware.
+    """Return defaults for WAL compression and prefetching, except those in the instance's ``own`` settings.
 
     After each checkpoint, the WAL has an image of each changed page, and the prefetcher would read most of those
     pages for nothing. It helps only if the pages leave the memory before the next checkpoint.
@@ -103,7 +103,10 @@ def is_english(locale: str) -> bool:
 
 
 def sized_settings(topology: Topology, instance: Instance) -> dict[str, str]:
-    """Return the values that postgresql.conf has before the instance's own settings."""
+    """Return the instance's defaults for the settings that depend on memory and disk size, such as shared_buffers.
+
+    They are derived from a lab's limits if the topology asks for that. Otherwise they are fixed or recorded values.
+    """
     if topology.limits.derive_settings:
         nodes = [_describe_lab_node(topology, node) for node in instance.nodes]
         return {**size_instance(topology, replace(instance, settings={}), nodes, is_new=True).settings}
@@ -121,7 +124,10 @@ def _describe_lab_node(topology: Topology, node: str) -> Hardware:
 
 
 def _share_of_memory(node: Hardware, *, is_new: bool) -> int:
-    """Where running programs hold more than half of the memory, a new instance gets a share of the rest."""
+    """Return the bytes of a node's memory for one of its instances, which all get equal shares.
+
+    If running programs hold more than half of the memory, a new instance gets a share only of the rest.
+    """
     memory = node.memory
     if is_new and node.available < memory // 2:
         memory = 1 << max(node.available.bit_length() - 1, 0)  # a coarse value keeps the plan the same between runs
@@ -136,16 +142,18 @@ def _share_of_wal_disk(node: Hardware, instance: str) -> tuple[int, bool]:
 
 
 def _round_down(value: int) -> int:
-    """Keep four binary digits: the size that ZFS or Btrfs reports changes all the time."""
+    """Round bytes down to four significant bits and whole MB: the size that ZFS or Btrfs reports keeps changing."""
     dropped = max(value.bit_length() - 4, 20)
     return value >> dropped << dropped
 
 
 def _as_setting(value: int) -> str:
+    """Return bytes as a PostgreSQL size such as "512MB", rounded down, and at least 1MB."""
     value = max(_round_down(value), MB)
     return f"{value // GB}GB" if value % GB == 0 else f"{value // MB}MB"
 
 
 def _differs_much(first: str, second: str) -> bool:
+    """Say whether two PostgreSQL sizes, such as "64MB", differ by the factor that makes a change worth suggesting."""
     smaller, larger = sorted(amount(value, "MB", whole=True) for value in (first, second))
     return larger >= WORTH_SUGGESTING * smaller

@@ -28,8 +28,8 @@ def default_settings(instance: Instance) -> dict[str, str]:
 
 def wanted_settings(instance: Instance) -> dict[str, str]:
     """Return all parameters for TLS, with the instance's own."""
-    own = {name: value for name, value in instance.settings.items() if name.startswith("ssl")}
-    return default_settings(instance) | own
+    explicit = {name: value for name, value in instance.settings.items() if name.startswith("ssl")}
+    return default_settings(instance) | explicit
 
 
 def has_deployment_certificate(instance: Instance) -> bool:
@@ -38,7 +38,7 @@ def has_deployment_certificate(instance: Instance) -> bool:
 
 
 def format_required_tls(instance: Instance) -> str:
-    """Return the words that end a connection string by which any node of the deployment reaches the instance.
+    """Return the sslmode options to append to a connection string from any node of the deployment to the instance.
 
     They are empty unless the instance requires TLS. Only its own nodes know the CA of a user's certificate.
     """
