@@ -31,7 +31,7 @@ PATRONI_KEY, ETCD_KEY = "/etc/tuchanka/patroni.key", "/etc/tuchanka/etcd.key"
 
 
 def and_then_primary(*faults: str) -> tuple[str, ...]:
-    """Return the names of these faults, and of the same followed by the loss of the primary."""
+    """Return each of these fault names, and its variant NAME-then-primary, in which the primary is lost next."""
     return tuple(name for fault in faults for name in (fault, f"{fault}-then-primary"))
 
 
@@ -80,7 +80,7 @@ class Service:
         return self.has_own_machine(topology)
 
     def has_own_machine(self, topology: Topology) -> bool:
-        """Say whether a machine of ``[services]`` runs the service."""
+        """Say whether the topology's table ``[services]`` has a dedicated machine that runs this service."""
         return any(self.name in machine.runs for machine in topology.services)
 
     def is_on(self, topology: Topology, machine: str) -> bool:

@@ -80,8 +80,10 @@ def created(instance: Instance) -> tuple[Sql, ...]:
     names = (identifier(name) for name in instance.extensions if name != CRON)
     everywhere = "".join(f"create extension if not exists {name} cascade;\n" for name in names)
     cron = f"create extension if not exists {CRON};\n" if CRON in instance.extensions else ""
-    found = (Sql(TEMPLATE, everywhere), Sql("postgres", everywhere + cron))
-    return tuple(Sql(sql.database, IN_DEFAULT_SCHEMA.format(sql.statements)) for sql in found if sql.statements)
+    per_database = (Sql(TEMPLATE, everywhere), Sql("postgres", everywhere + cron))
+    return tuple(
+        Sql(sql.database, IN_DEFAULT_SCHEMA.format(sql.statements)) for sql in per_database if sql.statements
+    )
 
 
 def scheduled(job: Job) -> str:

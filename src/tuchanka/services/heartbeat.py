@@ -39,11 +39,11 @@ class Heartbeat(Service):
     name = "heartbeat"
 
     def used(self, topology: Topology) -> bool:
-        """Say that every topology uses this service, so that every fault can be measured."""
+        """Return true: every topology has the heartbeat test client's database, so that outages can be measured."""
         return True
 
     def secrets(self, topology: Topology) -> tuple[str, ...]:
-        """Return the name of the role's password."""
+        """Return the name of the secret to generate: the password with which the heartbeat test client logs in."""
         return (PASSWORD,)
 
     def sql(self, instance: Instance, secrets: Mapping[str, str]) -> tuple[Sql, ...]:

@@ -68,7 +68,10 @@ fi"""
 
 
 def derive_link_settings(topology: Topology, node: str, timeout_s: float) -> LinkSettings:
-    """Return what a node's link watch is told under either stack."""
+    """Return the settings of a node's link watch, which pings over the client and replication networks.
+
+    ``timeout_s`` is the time after which a primary with a failed link hands over.
+    """
     cluster = topology.cluster_of(node)
     hosts = {host.name: list_links(topology, host) for host in topology.machines if not topology.is_node(host.name)}
     ports = [instance.port for instance in cluster.instances]
@@ -89,7 +92,10 @@ def derive_link_settings(topology: Topology, node: str, timeout_s: float) -> Lin
 
 
 def render_link_files(settings: LinkSettings, units: Sequence[str]) -> dict[str, File]:
-    """Return path → file of a node's link watch, which outlasts the stack's ``units`` at a shutdown."""
+    """Return path → settings and systemd drop-in of the link watch, which monitors a node's two networks.
+
+    At a shutdown, it stops only after the failover manager's ``units``.
+    """
     return {
         SETTINGS: File(json.dumps(asdict(settings), indent=2) + "\n"),
         DROP_IN: File(WITH_LINK_WATCH.format(units=" ".join(units))),
@@ -97,12 +103,12 @@ def render_link_files(settings: LinkSettings, units: Sequence[str]) -> dict[str,
 
 
 def is_watch_file(path: str) -> bool:
-    """Say whether ``RESTART_WATCH`` puts the file in force."""
+    """Say whether the path configures the watch over a node's two networks, which must restart after a change."""
     return path in {SETTINGS, DROP_IN}
 
 
 def is_routes_file(path: str) -> bool:
-    """Say whether ``ACTIVATE_ROUTES`` puts the file in force."""
+    """Say whether the path is the service or timer that adds the routes to the nodes' replication addresses."""
     return path.startswith(f"{UNITS}/{ROUTES}.")
 
 
@@ -113,11 +119,11 @@ class RoutesService(Service):
     removable = True
 
     def used(self, topology: Topology) -> bool:
-        """Only a topology with a client network can have such machines."""
+        """Say whether the topology has a separate client network, on which machines may need routes to the nodes."""
         return topology.network.client_subnet is not None
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
-        """Return the unit that adds the routes, and its timer."""
+        """Return path → service and timer that route the nodes' addresses over the client network, if needed."""
         if not self.units(topology, machine):
             return {}
         nodes = (node for cluster in topology.clusters for node in cluster.nodes if node.client_address)
@@ -131,6 +137,6 @@ class RoutesService(Service):
         }
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
-        """A witness that only votes calls no node, and gets no routes."""
+        """Return the routes' timer for a machine with only the client network, except a witness that only votes."""
         has_routes = is_client_only(topology, topology.machine(machine)) and has_observer(topology, machine)
         return (f"{ROUTES}.timer",) if has_routes else ()

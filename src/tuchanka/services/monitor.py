@@ -94,7 +94,7 @@ systemctl is-active --quiet {UNIT} ||
 
 
 def has_monitor(topology: Topology, machine: str) -> bool:
-    """Say whether the machine runs the monitor."""
+    """Say whether the machine runs the monitor, which sends notifications and metrics: any node unless adopted."""
     return not topology.adopted and topology.is_node(machine)
 
 
@@ -114,7 +114,7 @@ def locate_secret(receiver: Receiver, key: str) -> str:
 
 
 def list_secret_files(topology: Topology) -> Iterator[tuple[str, str, str]]:
-    """Yield the key, the user's path and the nodes' path of each secret of a receiver."""
+    """Yield (topology key, the user's path, the nodes' path) for each secret file of a notification receiver."""
     for receiver in topology.notify.list_receivers() if topology.notify else ():
         for key, path in (("url_file", receiver.url_file), ("secret_file", receiver.secret_file)):
             if path:
@@ -141,7 +141,10 @@ class MonitorService(Service):
         return has_monitor(topology, machine)
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
-        """Return path → file of the units and the receivers. Renaming a ``url_file`` makes ``apply`` install it."""
+        """Return path → file of the monitor's systemd units, and of the list of notification receivers.
+
+        That list has the base names of the secret files, so renaming a ``url_file`` makes ``apply`` install it.
+        """
         files = {f"/etc/systemd/system/{name}": File(text) for name, text in UNITS.items()}
         if notify := topology.notify:
             text = json.dumps(asdict(notify, dict_factory=_omit_directories))
@@ -166,7 +169,7 @@ class MonitorService(Service):
             yield OwnedPath(path, f"the copy of {key}", "installed")
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
-        """Return the units of a node."""
+        """Return a node's systemd units to start on boot: the monitor, and the socket for the node's report."""
         return (SOCKET_UNIT, UNIT)
 
     def check(self, topology: Topology, machine: str) -> str:

@@ -47,7 +47,7 @@ def list_own_modules() -> list[Path]:
 
 @cache
 def render_package() -> Mapping[str, File]:
-    """Return path → file of the package, which is the same on every machine."""
+    """Return path → source file of the part of tuchanka's Python package that is installed on every machine."""
     texts = {str(path.relative_to(SOURCE.parent)): path.read_text(encoding="utf-8") for path in list_own_modules()}
     return {LINK + path: File(text) for path, text in (texts | _read_listed("node")).items()}
 
@@ -70,5 +70,8 @@ def render_program(name: str, executable: str = "", *, directory: str = "") -> d
 
 
 def render_restart(daemon: str, settings: str, owner: str, suffix: str = "json") -> str:
-    """Return the script that restarts a daemon's units; restart.sh explains the arguments."""
+    """Return the shell script that restarts the units ``daemon@INSTANCE`` after their files have changed.
+
+    An instance has such a unit if ``settings/INSTANCE.suffix`` exists; it runs only while the unit ``owner`` does.
+    """
     return with_variables(read_node_file("restart.sh"), daemon=daemon, settings=settings, owner=owner, suffix=suffix)

@@ -89,7 +89,10 @@ IS_RUNNING = f"""\
 
 
 def has_observer(topology: Topology, machine: str) -> bool:
-    """Say whether the machine runs the observer. A witness that only votes may serve other deployments, too."""
+    """Say whether the machine runs the observer, the health check of machines other than database nodes.
+
+    A witness that only votes has none, because it may serve other deployments too.
+    """
     if topology.adopted or topology.is_node(machine):
         return False
     if topology.witness is None or topology.witness.name != machine:
@@ -99,7 +102,7 @@ def has_observer(topology: Topology, machine: str) -> bool:
 
 
 def is_asked(topology: Topology, machine: str) -> bool:
-    """Say whether the monitors fetch the machine's report."""
+    """Say whether the nodes' monitors fetch this non-node machine's health report, for notifications or metrics."""
     return has_exchange(topology) and has_observer(topology, machine)
 
 
@@ -129,23 +132,23 @@ class ObserverService(Service):
         return has_observer(topology, machine)
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
-        """Return the programs and their units."""
+        """Return path → file of the observer, which checks a non-node machine's health, and of its report socket."""
         values = {"check": CHECK, "report": REPORT, "log": log.LOG, "alert_s": ALERT_S, "quiet_s": QUIET_S}
         script = with_variables(read_node_file("observer/observe.sh"), machine=machine, **values)
         files = {PROGRAM: File(f"#!/bin/sh\n{script}", mode=0o755), f"{UNITS}/{UNIT}": File(SERVICE)}
         if not (topology.environment.owns_machines or topology.is_replica(machine)):
-            lines = (f"{own.name} {node.name} {node.address}\n" for own in topology.clusters for node in own.nodes)
+            lines = (f"{host.name} {node.name} {node.address}\n" for host in topology.clusters for node in host.nodes)
             files[SERVED_NODES] = File("".join(sorted(lines)))
         if is_asked(topology, machine):
-            own, witness = topology.machine(machine), topology.witness
-            address = (witness and own == witness and witness.private_address) or own.address
+            host, witness = topology.machine(machine), topology.witness
+            address = (witness and host == witness and witness.private_address) or host.address
             files[ANSWER] = File(read_node_file("observer/answer.py"))
             files[f"{UNITS}/{SOCKET_UNIT}"] = File(SOCKET.format(address=address))
             files[f"{UNITS}/{NAME}-answer@.service"] = File(ANSWER_SERVICE)
         return files
 
     def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
-        """Yield the port for the monitors."""
+        """Yield the port from which the nodes' monitors fetch this machine's health report, if they do."""
         if is_asked(topology, machine):
             served = (cluster for cluster in topology.clusters if machine in list_observed(topology, cluster))
             nodes = tuple(node.name for cluster in served for node in cluster.nodes)
@@ -157,7 +160,7 @@ class ObserverService(Service):
         yield OwnedPath(OUTLOOK_DIRECTORY, "the record of free disk space")
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
-        """Return the observer, and its socket if the monitors ask."""
+        """Return the units to start on boot: the observer, and its socket if the nodes fetch its health report."""
         return (UNIT, SOCKET_UNIT) if is_asked(topology, machine) else (UNIT,)
 
     def certified(self, topology: Topology, machine: str) -> bool:

@@ -35,7 +35,7 @@ WantedBy=multi-user.target
 
 
 def render_recorder_files(cluster: Cluster, node: str, rules: Sequence[EventRule]) -> dict[str, File]:
-    """Return path → file of the program and its settings."""
+    """Return path → program and settings of a node's event recorder; ``rules`` turn journal lines into events."""
     if has_two_networks(cluster):
         rules = (*rules, EventRule("", "tuchanka-events", MARKED, "{text}"))
     settings = {"node": node, "rules": name_instances(rules, [instance.name for instance in cluster.instances])}
@@ -56,7 +56,7 @@ class RecorderService(Service):
         return topology.is_node(machine)
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
-        """Return the unit's file."""
+        """Return path → file of the event recorder's systemd unit."""
         return {f"/etc/systemd/system/{RECORDER_UNIT}": File(UNIT_TEXT)}
 
     def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
@@ -64,5 +64,5 @@ class RecorderService(Service):
         yield OwnedPath(log.DIRECTORY, "the event log")
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
-        """Return the unit of a node."""
+        """Return the systemd unit of the event recorder, which starts on boot on each node."""
         return (RECORDER_UNIT,)

@@ -61,9 +61,9 @@ def used(topology: Topology, machine: str | None = None) -> tuple[Service, ...]:
 
 
 def packages() -> tuple[str, ...]:
-    """Return the purposes of the packages that the nodes need for any service, each once.
+    """Return the labels of the packages that the nodes need for any optional service, used or not, each once.
 
-    They take a few megabytes of an image that every topology can use; one for each choice would take minutes.
+    They add a few megabytes to a lab image that every topology can use; an image for each choice would take minutes.
     """
     return tuple(dict.fromkeys(name for service in SERVICES for name in service.packages()))
 
@@ -90,12 +90,12 @@ def hba(topology: Topology, cluster: Cluster, instance: Instance, node: str) -> 
 
 
 def secrets(topology: Topology) -> tuple[str, ...]:
-    """Return the names of the services' passwords."""
+    """Return the names of the passwords to generate for the topology's optional services, such as the proxy."""
     return tuple(dict.fromkeys(name for service in used(topology) for name in service.secrets(topology)))
 
 
 def machine_packages(topology: Topology) -> tuple[str, ...]:
-    """Return the packages that the machines beside the clusters need, each once."""
+    """Return the distinct packages for the dedicated machines of optional services, such as the S3 store or KDC."""
     return tuple(
         dict.fromkeys(
             name
@@ -155,18 +155,18 @@ def checks(topology: Topology, machine: str) -> tuple[str, ...]:
 
 
 def needed_by(fault: str, topology: Topology) -> str:
-    """Return the name of a service that the fault needs and the topology hasn't; empty if there is none.
+    """Return an optional service that the topology lacks for injecting the ``fault``; empty if it lacks none.
 
-    Of the services that run on machines of their own, any that lists the fault is enough.
+    Of the services that run on dedicated machines, any one that lists the fault is enough.
     """
-    there = [service for service in used(topology) if not service.on_machines or service.has_own_machine(topology)]
-    has_machine = any(service.on_machines and fault in service.faults for service in there)
-    lacking = (service for service in SERVICES if fault in service.faults and service not in there)
+    present = [service for service in used(topology) if not service.on_machines or service.has_own_machine(topology)]
+    has_machine = any(service.on_machines and fault in service.faults for service in present)
+    lacking = (service for service in SERVICES if fault in service.faults and service not in present)
     return next((service.name for service in lacking if not (service.on_machines and has_machine)), "")
 
 
 def machines_for(fault: str, topology: Topology) -> tuple[str, ...]:
-    """Return the machines with a service that the fault needs, the store of the archive first."""
+    """Return the service machines into which the named ``fault`` can be injected, the archive's host first."""
     needed = {service.name for service in SERVICES if service.on_machines and fault in service.faults}
     archive_host = topology.archive and (topology.archive.store or topology.archive.host)
     machines = [machine.name for machine in topology.services if needed.intersection(machine.runs)]
@@ -174,7 +174,7 @@ def machines_for(fault: str, topology: Topology) -> tuple[str, ...]:
 
 
 def promises(topology: Topology, cluster: Cluster, instance: Instance) -> dict[str, str]:
-    """Return check name → guarantee that the services add to every fault trial of the instance."""
+    """Return check name → the guarantee, in words, that optional services add to each fault test of the instance."""
     return {
         name: text
         for service in used(topology)

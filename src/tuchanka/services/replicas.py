@@ -53,7 +53,10 @@ def is_watch_file(path: str) -> bool:
 
 
 def view_as_node(topology: Topology, name: str) -> Topology:
-    """Return the topology from which a replica gets a node's PostgreSQL files, packages and secrets."""
+    """Return a topology in which the read-only replica ``name`` is a node of its cluster.
+
+    The code that renders a node's PostgreSQL files, packages and secrets then works for the replica too.
+    """
     cluster, replica = topology.find_replica(name)
     instances = tuple(
         replace(
@@ -88,7 +91,11 @@ def describe_copy(topology: Topology, instance: Instance, machine: str) -> KeptI
 
 
 def render_watch(topology: Topology, node: str, units: Mapping[str, str]) -> dict[str, File]:
-    """Return path → file of a node's replica-watch; ``units`` maps its stack's unit files to systemctl patterns."""
+    """Return path → file of a node's replica-watch, the service that compares read-only replicas with the primary.
+
+    ``units`` maps the failover manager's unit files to systemctl patterns. They get a drop-in that keeps them from
+    starting once a promoted replica has superseded the cluster.
+    """
     cluster = topology.cluster_of(node)
     if not cluster.replicas:
         return {}

@@ -23,7 +23,7 @@ class TlsService(Service):
     name = "tls"
 
     def used(self, topology: Topology) -> bool:
-        """Adopted clusters keep their own certificates."""
+        """Say whether tuchanka issues the certificates: always, except for adopted clusters, which keep their own."""
         return not topology.adopted
 
     def certified(self, topology: Topology, machine: str) -> bool:
@@ -31,7 +31,7 @@ class TlsService(Service):
         return topology.is_node(machine) or patroni_cluster_of(topology, machine) is not None
 
     def recertify(self, topology: Topology, machine: str) -> str:
-        """Reload each server that runs; sessions continue."""
+        """Return the script that makes a node's running servers and Patroni load a new certificate; sessions stay."""
         if not topology.is_node(machine):
             return ""
         cluster = topology.cluster_of(machine)

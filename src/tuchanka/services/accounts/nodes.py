@@ -64,7 +64,7 @@ class AccountsService(Service):
         return bool(topology.accounts.realm or topology.accounts.directory)
 
     def packages(self) -> tuple[str, ...]:
-        """Return the purposes of the packages that the nodes need for Kerberos and LDAP logins."""
+        """Return the label of the nodes' Kerberos and LDAP client packages, whose names vary by distribution."""
         return ("Kerberos and LDAP clients",)
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
@@ -74,16 +74,16 @@ class AccountsService(Service):
             return files
         realm, directory = topology.accounts.realm, topology.accounts.directory
         if realm:
-            # A KDC asks itself: so it is known how this one is.
-            asked = [str(one.address) for one in running(topology, KDC) if one.name == machine] or realm.kdcs
-            values = {"realm": realm.name, "domain": topology.domain, "kdcs": asked}
+            # A KDC's machine asks only its own KDC, so that its check tests that KDC.
+            kdcs = [str(kdc.address) for kdc in running(topology, KDC) if kdc.name == machine] or realm.kdcs
+            values = {"realm": realm.name, "domain": topology.domain, "kdcs": kdcs}
             files[KRB5_CONF] = File(fill(PACKAGE, "krb5.conf.j2", **values))
         if directory:
             paths = FAMILY_PATHS[topology.family]
-            vouch = (
+            ca_file = (
                 DIRECTORY_CA if directory.ca_file else paths.public_authorities if directory.password_file else LAB_CA
             )
-            values = {"uri": directory.uri, "suffix": directory.base, "ca": vouch}
+            values = {"uri": directory.uri, "suffix": directory.base, "ca": ca_file}
             files[paths.ldap_config] = File(fill(PACKAGE, "ldap.conf.j2", **values))
         if topology.is_node(machine):
             files |= self._tickets(topology, machine) if realm else {}
@@ -92,10 +92,12 @@ class AccountsService(Service):
 
     def _tickets(self, topology: Topology, node: str) -> dict[str, File]:
         """Return path → file of the script and timer that fetch Kerberos tickets for a node's standbys."""
-        cluster, here = topology.cluster_of(node), _here(topology, node)
-        primaries = [instance.primary_vip.address for instance in here if replicates_through_vip(topology, instance)]
-        if len(primaries) < len(here):
-            names = dict.fromkeys(name for one in here for name in one.nodes if name != node)
+        cluster, instances = topology.cluster_of(node), _here(topology, node)
+        primaries = [
+            instance.primary_vip.address for instance in instances if replicates_through_vip(topology, instance)
+        ]
+        if len(primaries) < len(instances):
+            names = dict.fromkeys(name for local in instances for name in local.nodes if name != node)
             primaries[:0] = (cluster.node(name).address for name in names)
         values = {"principal": REPLICATOR, "keytab": STANDBY_KEYTAB, "primaries": primaries}
         values["program"] = TICKETS_PROGRAM
@@ -108,14 +110,22 @@ class AccountsService(Service):
         """Return path → file of the program and timers that sync roles from the LDAP directory ``its``."""
         instances = _here(topology, node)
         synced = [
-            Synced(one.name, one.postgresql, one.port, its.uri, its.base, its.reader, topology.accounts.groups)
-            for one in instances
+            Synced(
+                instance.name,
+                instance.postgresql,
+                instance.port,
+                its.uri,
+                its.base,
+                its.reader,
+                topology.accounts.groups,
+            )
+            for instance in instances
         ]
         return {SYNCED: File(synced_json(synced)), **render_program("roles-sync")} | {
-            f"{SYSTEMD}/{roles_unit(one.name)}.{kind}": File(
-                fill(PACKAGE, f"roles.{kind}.j2", instance=one, program=ROLES_PROGRAM)
+            f"{SYSTEMD}/{roles_unit(instance.name)}.{kind}": File(
+                fill(PACKAGE, f"roles.{kind}.j2", instance=instance, program=ROLES_PROGRAM)
             )
-            for one in instances
+            for instance in instances
             for kind in ("service", "timer")
         }
 
@@ -198,7 +208,7 @@ class AccountsService(Service):
         if not topology.is_node(machine):
             return ""
         accounts = topology.accounts
-        units = [roles_unit(one.name) for one in _here(topology, machine)] if accounts.directory else []
+        units = [roles_unit(instance.name) for instance in _here(topology, machine)] if accounts.directory else []
         return fill(PACKAGE, "nodes_check.sh.j2", units=units, tickets=bool(accounts.realm))
 
 

@@ -45,12 +45,12 @@ class KdcService(HostedService):
         return ("krb5-kdc", "krb5-admin-server", "krb5-kpropd", "krb5-user", "libfaketime")
 
     def secrets(self, topology: Topology) -> tuple[str, ...]:
-        """Return the names of all principals' passwords, and of that of the database."""
+        """Return the names of the secrets to generate: the KDC's master password, and those of its principals."""
         return (MASTER, KDCS, SERVERS, STANDBYS, *map(person_secret, topology.accounts.people))
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
         """Return path → file of a KDC's machine, without the secrets."""
-        first, *others = (f"{one.name}.{topology.domain}" for one in running(topology, KDC))
+        first, *others = (f"{kdc.name}.{topology.domain}" for kdc in running(topology, KDC))
         values = {"realm": topology.domain.upper(), "encryption": ENCRYPTION, "folder": KDC_FOLDER, "others": others}
         files = {f"{KDC_FOLDER}/kdc.conf": File(fill(PACKAGE, "kdc.conf.j2", **values))}
         if self._copies(topology, machine):
@@ -63,19 +63,19 @@ class KdcService(HostedService):
         return files
 
     def secret_files(self, topology: Topology, machine: str, secrets: Mapping[str, str]) -> Mapping[str, File]:
-        """Return path → file from which ``prepare`` makes the database, and the keytab for its copies."""
-        hosts = [f"host/{one.name}.{topology.domain}" for one in running(topology, KDC)]
-        known = {
+        """Return path → file with the passwords from which the KDC's database and host keytab are created."""
+        hosts = [f"host/{kdc.name}.{topology.domain}" for kdc in running(topology, KDC)]
+        passwords = {
             REPLICATOR: secrets[STANDBYS],
             **dict.fromkeys(server_principals(topology), secrets[SERVERS]),
             **dict.fromkeys(hosts, secrets[KDCS]),
             **{name: secrets[person_secret(name)] for name in topology.accounts.people},
         }
-        own = f"host/{machine}.{topology.domain}"
+        host_principal = f"host/{machine}.{topology.domain}"
         return {
             KDC_PASSWORD: File(f"{secrets[MASTER]}\n" * 2, mode=0o600),
-            PRINCIPALS: File("".join(f"addprinc -pw {pw} {name}\n" for name, pw in known.items()), mode=0o600),
-            KEYTAB: File(keytab_text({own: secrets[KDCS]}, topology, "/etc/krb5.keytab"), mode=0o600),
+            PRINCIPALS: File("".join(f"addprinc -pw {pw} {name}\n" for name, pw in passwords.items()), mode=0o600),
+            KEYTAB: File(keytab_text({host_principal: secrets[KDCS]}, topology, "/etc/krb5.keytab"), mode=0o600),
         }
 
     def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
@@ -141,11 +141,11 @@ class DirectoryService(HostedService):
         return ("slapd", "ldap-utils")
 
     def secrets(self, topology: Topology) -> tuple[str, ...]:
-        """Return the names of the passwords of the nodes, and of all people in the directory."""
+        """Return the names of the LDAP passwords to generate: for the nodes' reader account, and for each person."""
         return (READER, *map(person_secret, topology.accounts.people))
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
-        """Return path → file of the directory's machine, without the secrets."""
+        """Return path → file of the OpenLDAP server: its configuration, people and groups, without the passwords."""
         accounts = topology.accounts
         suffix = _own(topology).base
         groups = [
@@ -169,10 +169,10 @@ class DirectoryService(HostedService):
         }
 
     def secret_files(self, topology: Topology, machine: str, secrets: Mapping[str, str]) -> Mapping[str, File]:
-        """Return path → file with the passwords, which ``prepare`` hashes."""
-        end = _own(topology).base
-        passwords = {f"cn=reader,{end}": secrets[READER]} | {
-            f"uid={name},ou=people,{end}": secrets[person_secret(name)] for name in topology.accounts.people
+        """Return path → file with the LDAP accounts' plain passwords, which the setup script hashes and deletes."""
+        suffix = _own(topology).base
+        passwords = {f"cn=reader,{suffix}": secrets[READER]} | {
+            f"uid={name},ou=people,{suffix}": secrets[person_secret(name)] for name in topology.accounts.people
         }
         lines = "".join(f"{password} {name}\n" for name, password in passwords.items())
         return {f"{DIRECTORY_FOLDER}/passwords": File(lines, mode=0o600)}
@@ -195,7 +195,7 @@ class DirectoryService(HostedService):
         return f"cat {TLS_KEY} > {DIRECTORY_KEY}; systemctl try-restart {DIRECTORY_UNIT}"
 
     def prepare(self, topology: Topology, machine: str) -> str:
-        """Return the script that makes the directory anew."""
+        """Return the shell script that recreates the OpenLDAP server's configuration and database."""
         return fill(PACKAGE, "directory_prepare.sh.j2", folder=DIRECTORY_FOLDER, key=DIRECTORY_KEY, made=TLS_KEY)
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
@@ -203,7 +203,7 @@ class DirectoryService(HostedService):
         return (DIRECTORY_UNIT,)
 
     def check(self, topology: Topology, machine: str) -> str:
-        """Return a script that asks the directory by its name, through TLS."""
+        """Return a shell script that queries the LDAP server by its host name over TLS, and prints any problem."""
         return fill(PACKAGE, "directory_check.sh.j2", uri=_own(topology).uri)
 
 

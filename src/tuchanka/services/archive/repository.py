@@ -38,16 +38,20 @@ def is_repository_host(topology: Topology, machine: str) -> bool:
 
 
 def mark_command(archive: Archive) -> list[str]:
-    """Return root's command that closes the archive's directory to other users, and makes the marker in it."""
+    """Return root's command that closes the archive's directory to other users, and creates a marker file in it.
+
+    The marker distinguishes the archive from an empty mount point.
+    """
     script = '[ ! -O "$0" ] || chmod o= "$0"; touch "$0/$1" && sync "$0/$1" "$0"'
     return directories.as_user(directories.OWNER, ["sh", "-ec", script, archive.path, MARKER])
 
 
 def repository_confs(topology: Topology) -> dict[str, str]:
-    """Return path → text of the server's configuration, and of a configuration for each node's pushes.
+    """Return path → text of the repository host's pgBackRest configurations: its TLS server's, and one for each node.
 
-    The server admits each node, by its certificate, for the node's own instances. Every push takes a lock here. Each
-    node has its own, so that a new primary waits neither for the lock of a lost primary, nor for its own keeper.
+    The server admits each node, by its certificate, for the node's own instances. Every archive-push takes a lock
+    here. Each node has its own lock path, so that a new primary waits neither for the lock of a lost primary, nor for
+    its own backup job.
     """
     stanzas = {
         node.name: [instance.name for instance in instances]
@@ -104,7 +108,7 @@ class RepositoryService(Service):
         yield OwnedPath(archive_of(topology).path, "the archive", key="archive.directory")
 
     def prepare(self, topology: Topology, machine: str) -> str:
-        """Return a script that makes the archive's directory and its marker, unless a file system is not mounted."""
+        """Return the script that creates the archive's directory and marker file, unless its disk is not mounted."""
         archive = archive_of(topology)
         lines = [
             "set -e",
@@ -116,7 +120,7 @@ class RepositoryService(Service):
         return "".join(f"{line}\n" for line in lines)
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
-        """Return the server's unit."""
+        """Return the systemd unit of pgBackRest's TLS server on the repository host, which starts on boot."""
         return (UNIT,)
 
     def certified(self, topology: Topology, machine: str) -> bool:
@@ -133,6 +137,7 @@ class RepositoryService(Service):
 
 
 def _fill(topology: Topology, template: str) -> str:
+    """Render a Jinja template for the pgBackRest repository host, with the archive's paths and the server's files."""
     path = archive_of(topology).path
     values = {"path": path, "marker": f"{path}/{MARKER}", "config": REPOSITORY_CONF, "full_percent": FULL_PERCENT}
     files = (*repository_confs(topology), TLS_CERTIFICATE, TLS_KEY, LAB_CA)

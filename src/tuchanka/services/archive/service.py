@@ -156,7 +156,9 @@ def pgbackrest_conf(topology: Topology, node: str, repository: Repository = FIRS
 
 def serves(archive: Archive, cluster: Cluster, node: str) -> bool:
     """Say whether the node runs pgBackRest's TLS server, through which backups are read from a standby."""
-    return archive.backup_from == "standby" and any(len(one.nodes) > 1 for one in archived_here(cluster, node))
+    return archive.backup_from == "standby" and any(
+        len(instance.nodes) > 1 for instance in archived_here(cluster, node)
+    )
 
 
 def _server(cluster: Cluster, node: str) -> list[str]:
@@ -184,7 +186,7 @@ def _standbys(topology: Topology, instance: Instance, node: str) -> list[str]:
     """Return the pgBackRest section that lets backups read from the other nodes; no other command waits for them."""
     lines = ["", f"[{instance.name}:backup]", "backup-standby=prefer"]
     data = instance.paths.data
-    for number, name in enumerate((one for one in instance.nodes if one != node), 2):
+    for number, name in enumerate((peer for peer in instance.nodes if peer != node), 2):
         lines += [
             *_client_options(f"pg{number}", _address_of(topology, name)),
             f"pg{number}-path={data}",
@@ -195,6 +197,7 @@ def _standbys(topology: Topology, instance: Instance, node: str) -> list[str]:
 
 
 def _has_ca(archive: Archive) -> bool:
+    """Say whether the S3 store is verified by a particular CA: the deployment's for its own store, or the user's."""
     return bool(archive.store or archive.ca_file)
 
 
@@ -203,7 +206,8 @@ def programs_conf(
 ) -> str:
     """Return the settings file of the node's ``archive_command`` and ``restore_command``, with their timeouts.
 
-    Every stack but stock PAF ``gives_permits``: only a primary that it has promoted may then archive.
+    With ``gives_permits``, only a primary that the failover manager has promoted may archive; all managers but stock
+    PAF support that. ``is_delayed`` is for a delayed replica.
     """
     optional = {
         "LIMIT": archive.limit,
@@ -243,9 +247,10 @@ def render_own_conf(instance: str, path: str, repository: Repository = FIRST) ->
 
 
 def secrets_conf(*, passphrase: str, key: str = "", key_secret: str = "", own_path: str = "") -> dict[str, File]:
-    """Return path → file of the secrets that pgBackRest reads beside its configuration; only S3 has keys.
+    """Return path → pgBackRest's include file with the archive's ``passphrase``, and for S3 the access key.
 
-    The ``own_path`` of the deployment's archive is in the same file, so that no node has the passphrase without it.
+    ``own_path``, if any, replaces ``repo1-path`` with this deployment's directory. It is in the same file, so that no
+    node has the passphrase without it.
     """
     keys = f"repo1-s3-key={key}\nrepo1-s3-key-secret={key_secret}\n" if key else ""
     text = f"[global]\n{keys}repo1-cipher-pass={passphrase}\n"
@@ -294,7 +299,7 @@ class ArchiveService(Service):
         return ("pgbackrest",)
 
     def secrets(self, topology: Topology) -> tuple[str, ...]:
-        """Return the name of the passphrase."""
+        """Return the name of the secret to generate: the passphrase that encrypts the pgBackRest archive."""
         return (PASSPHRASE,)
 
     def settings(self, topology: Topology, cluster: Cluster, instance: Instance, node: str) -> Mapping[str, str]:
@@ -318,21 +323,21 @@ class ArchiveService(Service):
         if not instances:
             return {}
         times = archive.backup_at or "", archive.verify_at or "", archive.test_restore_at or ""
-        kept = [
+        schedules = [
             KeptInstance(
-                one.name,
-                one.postgresql,
-                one.port,
+                entry.name,
+                entry.postgresql,
+                entry.port,
                 archive.full_s,
                 archive.differential_s,
-                one.paths.found.get("data", ""),
+                entry.paths.found.get("data", ""),
                 archive.verify_s,
                 archive.test_restore_s or 0,
                 *times,
                 topology.timezone if any(times) else "UTC",
                 repository.name,
             )
-            for one in instances
+            for entry in instances
             for repository in archive.repositories
         ]
         files = {
@@ -348,22 +353,22 @@ class ArchiveService(Service):
         files |= {BOUNDED: File(read_resource("bounded.pl")), SPOOL: File(read_resource("spool.pl"))}
         if any(place.directory for place in archive.repositories.values()):
             files |= {PROBE: File(read_resource("probe.pl"), mode=0o755)}
-        files |= {KEPT: File(keeper_json(kept)), IS_DUE: File(read_resource("is_due.sh"), mode=0o755)}
+        files |= {KEPT: File(keeper_json(schedules)), IS_DUE: File(read_resource("is_due.sh"), mode=0o755)}
         if self.certified(topology, machine):
             files |= {f"{UNITS}/{SERVER}.d/lost-peer.conf": File(read_resource("lost-peer.conf"))}
-            options = format_patient_environment(min(one.postgresql for one in kept))
+            options = format_patient_environment(min(entry.postgresql for entry in schedules))
             files[f"{UNITS}/{SERVER}.d/sessions.conf"] = File(f"[Service]\nEnvironment={json.dumps(options)}\n")
         files |= render_program("archive-keeper") | render_program("archive-check", CHECKER)
-        for one in kept:
+        for entry in schedules:
             for kind in ("service", "timer"):
-                text = fill(PACKAGE, f"checker.{kind}.j2", kept=one, program=CHECKER)
-                files[f"{UNITS}/archive-check-{one.name}.{kind}"] = File(text)
-            place = Repository(one.repository)
-            settings = (place.locate(CONF), place.locate(SECRETS), KEPT, place.locate(own_conf(one.instance)))
-            condition = " ".join(place.redirect((IS_DUE, one.instance, one.paths.data, PG_SOCKETS, *settings)))
+                text = fill(PACKAGE, f"checker.{kind}.j2", kept=entry, program=CHECKER)
+                files[f"{UNITS}/archive-check-{entry.name}.{kind}"] = File(text)
+            place = Repository(entry.repository)
+            settings = (place.locate(CONF), place.locate(SECRETS), KEPT, place.locate(own_conf(entry.instance)))
+            condition = " ".join(place.redirect((IS_DUE, entry.instance, entry.paths.data, PG_SOCKETS, *settings)))
             files |= {
-                f"{UNITS}/{keeper_unit(one.name)}.{kind}": File(
-                    fill(PACKAGE, f"keeper.{kind}.j2", kept=one, program=KEEPER, condition=condition)
+                f"{UNITS}/{keeper_unit(entry.name)}.{kind}": File(
+                    fill(PACKAGE, f"keeper.{kind}.j2", kept=entry, program=KEEPER, condition=condition)
                 )
                 for kind in ("service", "timer")
             }
@@ -394,7 +399,7 @@ class ArchiveService(Service):
         return f"systemctl disable --quiet {SERVER}\n"
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
-        """Return the timers of the keepers and the checks, and the server for backups from a standby."""
+        """Return a node's units to start on boot: the backup and check timers, and pgBackRest's server if needed."""
         here = archived_here(topology.cluster_of(machine), machine)
         names = [place.qualify(instance.name) for instance in here for place in archive_of(topology).repositories]
         timers = [f"{unit}.timer" for name in names for unit in (keeper_unit(name), f"archive-check-{name}")]
@@ -409,15 +414,18 @@ class ArchiveService(Service):
         return f"systemctl try-restart {SERVER}"
 
     def promises(self, topology: Topology, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
-        """Return check → guarantee for each fault trial: a whole archive, and a bounded backlog if WAL may drop."""
-        if topology.archive is None or not all(one.archive for one in cluster.instances):
+        """Return check name → what the archive guarantees in a fault test: no unrecorded gap, and a limited backlog.
+
+        The backlog is limited only if WAL may be dropped. Nothing is guaranteed unless all instances are archived.
+        """
+        if topology.archive is None or not all(other.archive for other in cluster.instances):
             return {}
         whole = {"archive": f"the archive of {instance.name} is complete, or its gap is recorded"}
         limit = topology.archive.limit
         if limit is None or topology.archive.when_stuck != "drop":
             return whole
-        words = f"{limit} of the data disk" if limit.endswith("%") else f"{int(limit) >> 20} MiB"
-        return {"waiting log": f"the unarchived WAL stays below {words}", **whole}
+        bound = f"{limit} of the data disk" if limit.endswith("%") else f"{int(limit) >> 20} MiB"
+        return {"waiting log": f"the unarchived WAL stays below {bound}", **whole}
 
     def check(self, topology: Topology, machine: str) -> str:
         """Return a script that prints the problems of each repository on a node."""
@@ -430,5 +438,5 @@ class ArchiveService(Service):
 
 
 def read_resource(name: str) -> str:
-    """Return a file of ``node/archive``."""
+    """Return the text of a script or unit file that is shipped in the package's directory ``node/archive``."""
     return read_node_file(f"archive/{name}")

@@ -39,10 +39,12 @@ def is_pooled(instance: Instance) -> bool:
 
 
 def _derive_check_password(secrets: Mapping[str, str]) -> str:
+    """Return the password of the role that tests logins through a proxy; it is derived from the proxies' secret."""
     return hmac.digest(secrets[SECRET].encode(), CHECK_ROLE.encode(), "sha256").hex()
 
 
 def _render_role(role: str, password: str) -> str:
+    """Return the repeatable SQL that creates a login role with this password, and lets it connect to postgres."""
     salt = hashlib.sha256(password.encode()).digest()[:16]  # not random, because apply compares the SQL
     return (
         f"{unless_there('role', role)}alter role {role} with login password '{verifier(password, salt)}';\n"
@@ -118,7 +120,7 @@ class ProxyService(Service):
         return render_program("proxy") if list_proxied(topology, machine) else {}
 
     def secret_files(self, topology: Topology, machine: str, secrets: Mapping[str, str]) -> Mapping[str, File]:
-        """Return path → file with the passwords of the roles."""
+        """Return path → file with the passwords by which the machine's proxies log in at PostgreSQL."""
         proxied = list_proxied(topology, machine)
         return {path: file for instance in proxied for path, file in render_password_files(instance, secrets).items()}
 

@@ -145,7 +145,7 @@ class ZabbixAgents(Service):
     name = "zabbix agents"
 
     def used(self, topology: Topology) -> bool:
-        """Say whether a machine has the server."""
+        """Say whether the topology has a Zabbix server, in which case every machine gets an agent."""
         return any(ZABBIX in machine.runs for machine in topology.services)
 
     def packages(self) -> tuple[str, ...]:
@@ -153,12 +153,12 @@ class ZabbixAgents(Service):
         return ("Zabbix agent",)
 
     def secrets(self, topology: Topology) -> tuple[str, ...]:
-        """Return the name of the secret that the key is made of."""
+        """Return the name of the secret from which the agents' TLS pre-shared key is derived."""
         return (AGENT_SECRET,)
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
-        """Return path → file of a machine, without the key."""
-        servers = [one.address for one in topology.services if ZABBIX in one.runs]
+        """Return path → file of the Zabbix agent's settings, and of the socket that gives it the machine's state."""
+        servers = [host.address for host in topology.services if ZABBIX in host.runs]
         values = {"machine": machine, "servers": servers, "identity": IDENTITY, "psk": PSK, "look": LOOK}
         values |= {"socket": SOCKET, "program": LOOK_PROGRAM}
         return {
@@ -228,7 +228,7 @@ class ZabbixService(HostedService):
         return (ADMIN,)
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
-        """Return path → file of the server's machine, without the secrets."""
+        """Return path → file of the Zabbix machine: server, frontend, template and collector, without the secrets."""
         values = {
             "folder": FOLDER,
             "port": PORT,
@@ -240,13 +240,13 @@ class ZabbixService(HostedService):
             "lab": topology.name,
             "timezone": topology.timezone,
         }
-        own = resources.files(PACKAGE).joinpath("own_zabbix.py").read_text(encoding="utf-8")
+        setup_program = resources.files(PACKAGE).joinpath("own_zabbix.py").read_text(encoding="utf-8")
         return {
             "/etc/zabbix/zabbix_server.conf": File(fill(PACKAGE, "zabbix_server.conf.j2", **values)),
             "/etc/zabbix/zabbix.conf.php": File(fill(PACKAGE, "zabbix.conf.php.j2", **values)),
             f"{FOLDER}/nginx.conf": File(fill(PACKAGE, "nginx.conf.j2", **values)),
             f"{FOLDER}/php.conf": File(fill(PACKAGE, "php.conf.j2", **values)),
-            OWN_PROGRAM: File(f"#!/usr/bin/python3\n{own}", mode=0o755),
+            OWN_PROGRAM: File(f"#!/usr/bin/python3\n{setup_program}", mode=0o755),
             IMPORTED: File(json.dumps(template(), indent=1) + "\n"),
             MONITORED: File(write_monitored(monitored(topology))),
             **_collector_files(topology),
@@ -298,11 +298,11 @@ class ZabbixService(HostedService):
         return "systemctl try-restart zabbix-web"
 
     def check(self, topology: Topology, machine: str) -> str:
-        """Return a script that looks at every part, and asks the API."""
+        """Return the command that prints Zabbix's problems: stopped units, a silent API, or unreadable metrics."""
         return f"env '{format_environment()}' {OWN_PROGRAM} check"
 
 
 def _collector_files(topology: Topology) -> dict[str, File]:
-    """Return the program that reads the clusters; ``check`` refuses a stack that has none."""
+    """Return path → file of the collector, which serves cluster metrics to Zabbix; empty if no stack has one."""
     module = next(filter(None, (cluster.traits.collector for cluster in topology.clusters)), None)
     return {f"{COLLECTOR}/{path}": File(text) for path, text in render_bundle(module).items()} if module else {}
