@@ -43,9 +43,10 @@ def is_release_too_old(instance: Instance, version_number: int) -> bool:
 
 
 async def prepare_restart(deployment: Deployment, instance: Instance) -> None:
-    """Let a pair's primary commit alone until its keeper starts.
+    """Before a single server joins a synchronous pair, let it commit without a standby until pair-keeper starts.
 
-    The standby has no marks, so it can't be promoted before the keepers have confirmed that it has every commit.
+    The files that record which copy is complete are deleted, so the standby can't be promoted before the daemon
+    pair-keeper has confirmed that it has every commit. Other instances need nothing.
     """
     if instance.is_pair:
         await together(*(_remove_marks(deployment.machine(node), instance) for node in instance.nodes))
@@ -54,7 +55,7 @@ async def prepare_restart(deployment: Deployment, instance: Instance) -> None:
 
 
 async def clear_node(node: Node, instance: Instance) -> None:
-    """Stop the automatic rejoin on a node that is handed back, and delete its state and pair-keeper's."""
+    """On a node that leaves tuchanka's control, stop the automatic rejoin; delete its and pair-keeper's state."""
     await node.run(["sh", "-ec", STOP_HELPERS, "systemctl", rejoin.TIMER, rejoin.UNIT])
     await node.run(["systemctl", "reset-failed", rejoin.UNIT], check=False)  # it fails unless the unit is loaded
     await node.run(["rm", "-rf", rejoin.KEPT, rejoin.RUNTIME, PairFiles(instance.name).names])
@@ -62,6 +63,7 @@ async def clear_node(node: Node, instance: Instance) -> None:
 
 
 async def _remove_marks(node: Node, instance: Instance) -> None:
+    """Delete the node's files that record which copy of a synchronous pair has all commits, and which wins a tie."""
     files = PairFiles(instance.name)
     script = 'rm -f "$1/$2".* "$3"; [ ! -d "$1" ] || sync "$1"'
     await node.run(["sh", "-ec", script, "marks", files.kept, instance.name, files.preferred])
@@ -79,7 +81,7 @@ async def take_over(deployment: Deployment, cluster: Cluster, note: Note) -> Non
 
 
 async def let_go(deployment: Deployment, cluster: Cluster) -> None:
-    """Stop Pacemaker, Corosync and tuchanka's services on all nodes; in maintenance, PostgreSQL keeps running."""
+    """Stop Pacemaker, Corosync and tuchanka's daemons on all nodes; in maintenance, PostgreSQL keeps running."""
     nodes = deployment.nodes(cluster)
     await control.stop_nodes(cluster, nodes)
     units = (*helpers.SERVICES, rejoin.TIMER, rejoin.UNIT)

@@ -39,9 +39,11 @@ class LazyMember[Member]:
     """A class attribute that ``find`` looks up at each use, so that its module is not imported before."""
 
     def __init__(self, find: Callable[[], Member]) -> None:
+        """Store ``find``, which returns the attribute's value, and is called at each access."""
         self._find = find
 
     def __get__(self, instance: object, owner: type | None = None) -> Member:
+        """Return the attribute's value; looking it up only now defers the import of its module."""
         return self._find()
 
 
@@ -128,7 +130,7 @@ class Pacemaker:
         return None if any(find_incomplete(cluster, reports)) else join_reports(cluster, reports)
 
     async def read_roles(self, deployment: Deployment, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
-        """Return the roles as Pacemaker sees them."""
+        """Return node → role of the instance's copy, such as "primary" or "standby", as Pacemaker sees it."""
         state = await observe(deployment, cluster)
         return {copy.node: copy.role for copy in state.instance(instance.name).copies}
 

@@ -48,7 +48,7 @@ VOTES_ITSELF = f'test -e "$1" && ! systemctl is-active --quiet {QDEVICE}'
 
 
 async def revive(deployment: Deployment, cluster: Cluster, away: Collection[str], progress: Progress) -> None:
-    """Start and restore the nodes like ``up``, but without those that are ``away``."""
+    """Start the cluster if it has stopped, and repair its failed standbys, without the unreachable nodes ``away``."""
     state = await observe(deployment, cluster)
     if need_of(state, "up") != "time" and all(node.name in away for node in state.nodes if node.silent):
         await _start_cold(deployment, cluster, away, progress)
@@ -58,6 +58,7 @@ async def revive(deployment: Deployment, cluster: Cluster, away: Collection[str]
 
 
 async def _start_cold(deployment: Deployment, cluster: Cluster, away: Collection[str], progress: Progress) -> None:
+    """Start a stopped cluster from its best copies, without the nodes ``away``; raise if the best is in doubt."""
     cold = await cold_start.plan(deployment, cluster, away)
     for ranking in cold.rankings.values():
         ranking.refuse_doubt(cluster.name)
@@ -65,9 +66,11 @@ async def _start_cold(deployment: Deployment, cluster: Cluster, away: Collection
 
 
 async def start_copy(deployment: Deployment, instance: Instance, node: str, primary: str, note: Note) -> None:
-    """Start a pair's new copy outside Pacemaker, and name it to the keeper of the node that stays.
+    """In a node's replacement, start the standby on the new ``node`` outside Pacemaker, and wait until it streams.
 
-    Other instances have standbys that confirm their commits meanwhile, or promise no second copy.
+    If it can't, it gets another base backup. pair-keeper, the daemon that picks the synchronous standby, is then told
+    its name on the node that stays. Only a two-node synchronous instance needs this: others have standbys that
+    confirm their commits meanwhile, or promise no second copy.
     """
     if not instance.is_pair:
         return
@@ -87,7 +90,7 @@ async def start_copy(deployment: Deployment, instance: Instance, node: str, prim
 
 
 async def _stream(machine: Node, instance: Instance, senders: Sequence[Node]) -> None:
-    """Start a standby, and wait until it has caught up, for as long as it receives or replays WAL."""
+    """Start a standby outside Pacemaker, and wait, while it makes progress, until it streams from a sender."""
     if instance.failover_slots:  # it writes the standby's password file
         await machine.run(["systemctl", "start", slot_guard.NAME])
     if await pg_ctl.port(machine, instance.paths) is None:
@@ -106,11 +109,12 @@ async def _stream(machine: Node, instance: Instance, senders: Sequence[Node]) ->
 
 
 async def _ask(machine: Node, instance: Instance, sql: str, *, check: bool = True) -> str:
+    """Run ``sql`` on the instance's server on the machine, and return the output; ``check`` raises on a failure."""
     return (await psql(machine, instance.port, sql, programs=instance.paths.programs, check=check)).stdout.strip()
 
 
 async def withdraw_candidate(cluster: Cluster, node: Node) -> None:
-    """Stop the stack and PostgreSQL on a node in a replacement, and keep the node from rejoining."""
+    """Stop the stack and PostgreSQL on a node that takes part in a node replacement, and keep it from rejoining."""
     await stop_node(cluster, node)
     await stop_units(cluster, node, HEAD_START)
 
@@ -118,7 +122,7 @@ async def withdraw_candidate(cluster: Cluster, node: Node) -> None:
 async def exchange_voter(
     deployment: Deployment, cluster: Cluster, new: str, old: Sequence[str], progress: Progress
 ) -> None:
-    """Load the new node list, and revoke the old node's access to the witness."""
+    """Load Corosync's node list with the node ``new``, and revoke the replaced nodes' access to the quorum device."""
     topology, nodes = deployment.topology, deployment.nodes(cluster)
     by = next(node for node in nodes if node.name != new)
     witness = deployment.machine(topology.witness.name) if cluster.witness and topology.witness else None
@@ -132,7 +136,11 @@ async def exchange_voter(
 
 
 async def _load_node_list(deployment: Deployment, cluster: Cluster, by: Node) -> None:
-    """Reload Corosync on ``by``; stop that node instead if it would lose quorum without the witness's vote."""
+    """Reload Corosync's node list from the node ``by``, or stop that node if it would lose quorum meanwhile.
+
+    The quorum device withholds its vote during a reload. One of two nodes survives that only if the daemon
+    pair-keeper, which synchronous pairs have, votes in its place; this function waits for that vote.
+    """
     timing = timing_of(deployment.topology, cluster)
     await flush_configuration(by)
     if cluster.witness and len(cluster.nodes) == 2:
@@ -149,13 +157,14 @@ async def _load_node_list(deployment: Deployment, cluster: Cluster, by: Node) ->
 
 
 async def _holds(node: Node, script: str, argument: str) -> bool:
+    """Say whether the shell ``script`` succeeds on the node, with ``argument`` as ``$1``."""
     return not (await node.run(["sh", "-c", script, "test", argument], check=False)).status
 
 
 async def admit_candidate(
     deployment: Deployment, cluster: Cluster, new: str, old: Sequence[str], progress: Progress
 ) -> None:
-    """Start the stack on the new node, where Pacemaker takes the running standbys over, and forget the old nodes."""
+    """End a node replacement: start Pacemaker on ``new``, which adopts its running standbys, and remove ``old``."""
     machine, nodes = deployment.machine(new), deployment.nodes(cluster)
     by = next(node for node in nodes if node.name != new)
     state = await observe_until_known(partial(observe, deployment, cluster), find_start_unknowns)

@@ -22,44 +22,46 @@ AT_ONCE_SLACK_S = 5
 
 
 def agent(device: FencingDevice, timing: Timing) -> str:
-    """Return the agent that Pacemaker calls: the device's, or the one that wraps it."""
+    """Return the device's fence agent, or its wrapper if the wait for the watchdog starts with the agent's call."""
     return at_once(device.agent) if timing.counts_at_once else device.agent
 
 
 def parameters(device: FencingDevice, cluster: Cluster, timing: Timing) -> dict[str, str]:
-    """Return the parameters of the device's resource in their order."""
-    found = dict(device.parameters)
+    """Return name → value of the parameters of the device's Pacemaker fencing resource, in their order."""
+    values = dict(device.parameters)
     if device.bmc or device.password_file is not None:
-        found |= _password(device)
+        values |= _password(device)
     if timing.counts_at_once:
-        found["watchdog_timeout"] = f"{timing.stonith_watchdog_timeout_ms / 1000:g}"
-    found["pcmk_host_list"] = device.node
+        values["watchdog_timeout"] = f"{timing.stonith_watchdog_timeout_ms / 1000:g}"
+    values["pcmk_host_list"] = device.node
     if not cluster.heals_itself:  # the node would only wait for an administrator
-        found["pcmk_reboot_action"] = "off"
+        values["pcmk_reboot_action"] = "off"
     # By default a device does one thing at a time: a fencing waits for a monitor that a dead device does not answer.
-    found.setdefault("pcmk_action_limit", "-1")
+    values.setdefault("pcmk_action_limit", "-1")
     if cluster.fencing.watchdog:
         least_s = math.ceil(timing.stonith_watchdog_timeout_ms / 1000) + AT_ONCE_SLACK_S
         limit_s = least_s if timing.counts_at_once else timing.device_timeout_s
-        found |= {"pcmk_reboot_timeout": f"{limit_s}s", "pcmk_off_timeout": f"{limit_s}s"}
+        values |= {"pcmk_reboot_timeout": f"{limit_s}s", "pcmk_off_timeout": f"{limit_s}s"}
     if len(cluster.nodes) == 2 and not cluster.witness and device is cluster.fencing.devices[0]:
         # Two nodes that each have the quorum: the first is shot later, so it is the one that survives.
-        found.setdefault("pcmk_delay_base", f"{timing.device_delay_s}s")
-    return found
+        values.setdefault("pcmk_delay_base", f"{timing.device_delay_s}s")
+    return values
 
 
 def agent_input(device: FencingDevice, cluster: Cluster, timing: Timing, action: str) -> str:
-    """Return what the device's own agent reads from its standard input, as Pacemaker would write it."""
-    own = {name: value for name, value in parameters(device, cluster, timing).items() if not name.startswith("pcmk_")}
-    own.pop("watchdog_timeout", None)
-    told = {"action": action, "nodename": device.node, **own}
-    return "".join(f"{name}={value}\n" for name, value in told.items())
+    """Return the ``name=value`` lines that Pacemaker would write to the fence agent's stdin for ``action``."""
+    for_agent = {
+        name: value for name, value in parameters(device, cluster, timing).items() if not name.startswith("pcmk_")
+    }
+    for_agent.pop("watchdog_timeout", None)
+    options = {"action": action, "nodename": device.node, **for_agent}
+    return "".join(f"{name}={value}\n" for name, value in options.items())
 
 
 def _password(device: FencingDevice) -> dict[str, str]:
-    """Return the parameter by which the agent gets at the password; none has it itself.
+    """Return the fence agent's parameter that names a script which supplies the device's password.
 
-    fence_ipmilan would write it into the arguments of ipmitool, so that one is wrapped.
+    fence_ipmilan would put the password into ipmitool's arguments, so for it the script wraps ipmitool.
     """
     if device.agent in IPMI_AGENTS:
         return {"ipmitool_path": f"{PROGRAMS}/ipmitool-{device.node}"}
@@ -67,12 +69,12 @@ def _password(device: FencingDevice) -> dict[str, str]:
 
 
 def name_commit_fence(node: str) -> str:
-    """Return the name of the resource that fences the node's commits."""
+    """Return the name of the fencing resource that keeps the node from getting commits acknowledged."""
     return f"commit-fence-{node}"
 
 
 def script(cluster: Cluster, timing: Timing) -> str:
-    """Return the script that makes the devices and levels."""
+    """Return the pcs script that creates the cluster's fencing resources and fencing levels."""
     devices = [
         {
             "node": device.node,
@@ -95,12 +97,12 @@ def script(cluster: Cluster, timing: Timing) -> str:
 
 
 def agent_names(cluster: Cluster) -> tuple[str, ...]:
-    """Return the names by which agents of the cluster's devices may write to the journal."""
+    """Return the names under which the wrappers of the cluster's fence agents write to the journal."""
     return tuple(sorted({at_once(device.agent) for device in cluster.fencing.devices}))
 
 
 def fencing_files(cluster: Cluster, node: str) -> dict[str, File]:
-    """Return path → file of the programs by which a node's agents get at the passwords of the others' devices."""
+    """Return path → script by which a fence agent on ``node`` reads the password of another node's device."""
     files: dict[str, File] = {}
     for device in _with_password(cluster, node):
         ((parameter, path),) = _password(device).items()
@@ -115,7 +117,7 @@ def fencing_files(cluster: Cluster, node: str) -> dict[str, File]:
 
 
 def password_files(cluster: Cluster, node: str, passwords: Mapping[str, str]) -> dict[str, File]:
-    """Return path → file of the passwords on a node; ``passwords`` maps another node to that of its device."""
+    """Return path → password file on ``node``; ``passwords`` maps each node to its fencing device's password."""
     return {
         _secret(device): File(f"{passwords[device.node]}\n", mode=0o600) for device in _with_password(cluster, node)
     }
@@ -131,4 +133,5 @@ def _with_password(cluster: Cluster, node: str) -> tuple[FencingDevice, ...]:
 
 
 def _secret(device: FencingDevice) -> str:
+    """Return the path of the file on a node that holds the fencing device's password."""
     return f"{SECRETS}/{device.node}.password"

@@ -83,7 +83,10 @@ def services(cluster: Cluster) -> list[str]:
 
 
 def archive_files(topology: Topology, cluster: Cluster, node: str, timing: Timing) -> dict[str, File]:
-    """Return path → the settings file of a node's WAL archiving programs; empty if nothing is archived there."""
+    """Return path → the settings file of a node's WAL archiving programs; empty if nothing is archived there.
+
+    With ``gives_permits``, only a primary that tuchanka's resource agent has promoted may archive.
+    """
     if topology.archive is None or not service.archived_here(cluster, node):
         return {}
     text = service.programs_conf(
@@ -100,12 +103,12 @@ PROGRAM = "/usr/lib/tuchanka/restore"
 
 
 def has_boot_unit(cluster: Cluster) -> bool:
-    """Say whether the nodes run ``restore --on-boot``; the automatic rejoin includes that."""
+    """Say whether the nodes need a unit that runs ``restore --on-boot``; an automatic rejoin replaces it."""
     return cluster.start_on_boot and not cluster.heals_itself
 
 
 def command_files(cluster: Cluster, name: str) -> dict[str, File]:
-    """Return path → file of a node's commands, and of the program and the settings behind ``restore``."""
+    """Return path → file of a node's commands ``mon`` and ``restore``, with the latter's program and settings."""
     package = "tuchanka.stacks.pacemaker.render"
     node = cluster.node(name)
     mon = fill(package, "node_mon.sh.j2", cluster=cluster)
@@ -142,7 +145,10 @@ def node_settings(cluster: Cluster, name: str) -> NodeSettings:
 
 
 def add_rejoin_settings(settings: NodeSettings, topology: Topology, cluster: Cluster, timing: Timing) -> NodeSettings:
-    """Return the ``restore`` settings extended by what a node needs to start at boot, or rejoin automatically."""
+    """Return the ``restore`` settings extended by what a node needs to start at boot, or rejoin automatically.
+
+    ``commit_fence`` fences a lost primary by blocking its commits, so the watchdog's timeout is not waited for.
+    """
     instances = tuple(
         replace(
             instance,
@@ -244,15 +250,20 @@ def look_files(topology: Topology, machine: str) -> dict[str, File]:
 def _jobs(cluster: Cluster, node: str) -> dict[str, str]:
     """Return section → the shell command that queries pg_cron's jobs, for each instance on the node with pg_cron."""
     return {
-        jobs_section(one.name): limited(JOBS_S, f"{AS_POSTGRES} {shlex.join(argv)} <<'END' || echo unread{QUERY}END")
-        for one in cluster.instances
-        if CRON in one.extensions and node in one.nodes
-        for argv in [command(one.port, programs=one.paths.programs)]
+        jobs_section(instance.name): limited(
+            JOBS_S, f"{AS_POSTGRES} {shlex.join(argv)} <<'END' || echo unread{QUERY}END"
+        )
+        for instance in cluster.instances
+        if CRON in instance.extensions and node in instance.nodes
+        for argv in [command(instance.port, programs=instance.paths.programs)]
     }
 
 
 def files_of(topology: Topology, machine: str) -> dict[str, File]:
-    """Return path → file of one machine, without its secrets and what every machine has."""
+    """Return path → file that Pacemaker's stack needs on a machine, without secrets and the files of all machines.
+
+    The helpers are tuchanka's resource agent and watch daemons; ``helpers.stock`` means plain PAF without them.
+    """
     files = look_files(topology, machine)
     if topology.witness is not None and machine == topology.witness.name:
         return files | witness_files(topology)

@@ -54,7 +54,7 @@ done"""
 
 
 def name_agent(helpers: Helpers) -> str:
-    """Return the resource agent of the instances: tuchanka's agent, or PAF."""
+    """Return the instances' OCF resource agent: plain PAF if ``helpers.stock``, else tuchanka's own agent."""
     return "ocf:heartbeat:pgsqlms" if helpers.stock else "ocf:tuchanka:pgsqlms"
 
 
@@ -69,12 +69,12 @@ def slot_name(node: str) -> str:
 
 
 def is_told_primary(cluster: Cluster, instance: Instance) -> bool:
-    """Say whether follow_primary.pl tells the instance's standbys where the primary is."""
+    """Say whether the resource agent gives the standbys the primary's address: they have no VIP and several peers."""
     return not can_follow_vip(cluster, instance) and len(instance.nodes) > 2
 
 
 def render_helper_files(cluster: Cluster, timing: Timing, *, is_adopted: bool = False) -> dict[str, File]:
-    """Return path → file of the resource agent, the watch services and helpers.conf; empty with stock PAF.
+    """Return path → file of tuchanka's resource agent, its watch daemons and their settings; empty with plain PAF.
 
     The files are the same on every node. An adopted cluster gets no agent for a failback, and keeps its fence agents.
     """
@@ -99,10 +99,11 @@ def render_helper_files(cluster: Cluster, timing: Timing, *, is_adopted: bool = 
 
 
 def _format_settings(cluster: Cluster, timing: Timing, *, is_adopted: bool) -> Iterator[str]:
-    """Yield the lines of helpers.conf; node/agent/README.md describes them.
+    """Yield the lines of helpers.conf, the settings of tuchanka's resource agent and watch daemons.
 
-    The agent of an adopted cluster is told of no instance. It would then keep replication slots, rewrite
-    ``primary_conninfo``, and wait for a cold start by tuchanka, which an adopted cluster doesn't have.
+    node/agent/README.md describes them. The agent of an adopted cluster is told of no instance: it would then keep
+    replication slots, rewrite ``primary_conninfo``, and wait for a cold start by tuchanka, which such a cluster
+    lacks.
     """
     instances = () if is_adopted else cluster.instances
     by_name = sorted(instances, key=lambda instance: instance.name)
@@ -141,17 +142,20 @@ def text(name: str) -> str:
 
 
 def _as_they_are(*paths: str) -> dict[str, File]:
+    """Return path → the unchanged file of the same base name in the package ``tuchanka.node.agent``."""
     return {path: File(text(path.rpartition("/")[2])) for path in paths}
 
 
 def _program(name: str) -> File:
+    """Return the file ``name`` of the package ``tuchanka.node.agent`` as an executable."""
     return File(text(name), mode=0o755)
 
 
 def _unit(name: str, *, drop_in: str, service: str = "") -> dict[str, File]:
-    """Return path → file of a unit, and of the drop-in by which Pacemaker starts it, but does not stop it.
+    """Return path → file of the unit ``name``, and of a drop-in by which pacemaker.service starts but never stops it.
 
-    By default systemd waits a second before it starts pacemakerd again, and sbd doesn't wait as long.
+    ``service`` are lines for the drop-in's ``[Service]``, such as a shorter ``RestartSec``: by default systemd waits
+    a second before it restarts pacemakerd, and sbd doesn't wait as long.
     """
     drop_in_text = f"[Unit]\nWants={name}\n" + (f"\n[Service]\n{service}" if service else "")
     return {

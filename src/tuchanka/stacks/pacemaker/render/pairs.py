@@ -65,7 +65,10 @@ RESTART_KEEPERS = render_restart("pair-keeper", SETTINGS, "corosync") + REMOVE_M
 
 
 def render_pair_files(cluster: Cluster, node: str, timing: Timing) -> dict[str, File]:
-    """Return path → file for the pairs that have a copy on the node."""
+    """Return path → file of a node's pair-keeper, the daemon that lets one of two synchronous copies commit alone.
+
+    The result is empty if the node has no copy of such a pair.
+    """
     pairs = [instance for instance in cluster.instances if instance.is_pair and node in instance.nodes]
     if not pairs:
         return {}
@@ -84,6 +87,7 @@ def render_pair_files(cluster: Cluster, node: str, timing: Timing) -> dict[str, 
 
 
 def _render_settings(cluster: Cluster, instance: Instance, node: str, timing: Timing) -> str:
+    """Return the node's settings file for pair-keeper, the daemon that manages a two-node synchronous instance."""
     peer = cluster.node(next((name for name in instance.nodes if name != node), node))
     settings = Settings(
         instance=instance.name,

@@ -29,7 +29,7 @@ CUT_OFF_PENALTY = 600
 
 
 def failback_lines(cluster: Cluster, instance: Instance, timing: Timing) -> str:
-    """Return the pcs commands for automatic failback to the home node; empty if it is off, or with stock PAF."""
+    """Return the pcs commands that move the primary back to its preferred node; empty if off, or with plain PAF."""
     if instance.failback != "automatic" or timing.helpers.stock:
         return ""
     return fill(

@@ -61,10 +61,10 @@ fi"""
 
 
 def count_needed_standbys(instance: Instance) -> int | None:
-    """Return how many standbys must follow a new primary to prove that the commits which it lacks were unconfirmed.
+    """Return how many standbys must follow a new primary before the old one may discard its unreplicated commits.
 
-    Of the old primary's standbys, the new primary and its followers did not have those commits, and too few are left
-    to have confirmed them. A pair's marks give that proof, and nothing does under asynchronous replication.
+    Then too few of the old primary's standbys are left to have confirmed those commits. The result is 0 if a loss is
+    accepted, or for a synchronous pair, whose own records give that proof; ``None`` (never) if it is asynchronous.
     """
     if instance.accept_loss or instance.is_pair:
         return 0
@@ -72,7 +72,7 @@ def count_needed_standbys(instance: Instance) -> int | None:
 
 
 def render_rejoin_files(cluster: Cluster, node: str) -> dict[str, File]:
-    """Return path → file of a node that rejoins by itself."""
+    """Return path → file of the program and units by which a failed node rejoins; empty if rejoin is manual."""
     if not cluster.heals_itself:
         return {}
     directories = " ".join(instance.paths.data for instance in cluster.instances if node in instance.nodes)

@@ -20,13 +20,13 @@ RESTART_ROLE_CHECKS = render_restart("role-check", SETTINGS, "pacemaker")
 
 
 def list_checked(cluster: Cluster, node: str) -> list[Instance]:
-    """Return the instances for which a node answers role checks."""
+    """Return the instances for which the node tells its role (primary or standby) over HTTP; never adopted ones."""
     here = (instance for instance in cluster.instances if node in instance.nodes and not instance.found)
     return [instance for instance in here if instance.role_check or instance.proxy or not instance.has_vip]
 
 
 def render_role_check_files(cluster: Cluster, node: str) -> dict[str, File]:
-    """Return path → file of a node's role checks."""
+    """Return path → file of the HTTP service that tells load balancers a node's role; empty if none is needed."""
     checked = list_checked(cluster, node)
     if not checked:
         return {}
@@ -43,6 +43,7 @@ def render_role_check_files(cluster: Cluster, node: str) -> dict[str, File]:
 
 
 def _render_settings(cluster: Cluster, instance: Instance, node: str) -> str:
+    """Return the JSON settings of the HTTP service that reports whether ``node`` has the instance's primary."""
     settings = {
         "instance": instance.name,
         "node": node,

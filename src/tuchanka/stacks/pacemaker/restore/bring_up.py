@@ -28,7 +28,7 @@ ATTEMPTS = 3
 
 
 async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
-    """Switch everything on, start what is stopped, restore what can't simply be started, and wait until healthy.
+    """Power on the cluster's machines, start what is stopped, repair failed standbys, and wait until it is healthy.
 
     Raises:
         RestoreRefused: two copies were primaries, or one may be the only copy of something.
@@ -60,7 +60,7 @@ async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress)
 
 
 def _waits_for_us(state: PacemakerState) -> bool:
-    """Say whether the cluster needs a restore: a node is down, or has failures that it has not recovered from."""
+    """Say whether the cluster needs a repair: a node is down, or has resource failures that it has not overcome."""
     return bool(nodes_down(state)) or any(node.lasting for node in state.nodes)
 
 
@@ -75,7 +75,7 @@ async def forget_failures(deployment: Deployment, cluster: Cluster) -> None:
 
 
 async def _settle_or_start_anew(deployment: Deployment, cluster: Cluster, progress: Progress) -> PacemakerState:
-    """Wait until the cluster has settled; where nothing of it serves by then, cut its power, and start it cold.
+    """Return the state once the primaries run; after a timeout without any, power-cycle and restart the cluster.
 
     After a link that lost every third packet Pacemaker was seen to wait without end for a coordinator that had been
     fenced: it elects no other, and a stop, which a coordinator would have to grant, takes half an hour. And
@@ -95,6 +95,7 @@ def _may_power_cycle(deployment: Deployment, cluster: Cluster, state: PacemakerS
 
 
 async def _power_cycle(deployment: Deployment, cluster: Cluster, progress: Progress) -> PacemakerState:
+    """Power all nodes off and on, start the cluster from its most advanced copies, and return its new state."""
     nodes = deployment.nodes(cluster)
     with progress.step("power cycle", cluster.name):
         await together(*(node.power_off() for node in nodes if isinstance(node, Power)))
@@ -108,7 +109,10 @@ async def _power_cycle(deployment: Deployment, cluster: Cluster, progress: Progr
 async def start_from_nothing(
     deployment: Deployment, cluster: Cluster, cold: ColdPlan, progress: Progress
 ) -> PacemakerState:
-    """Carry out a cold start, and return the settled state; a stuck cluster without a primary is power-cycled."""
+    """Start a cluster without a primary by the plan ``cold``, and return its state once the primaries run.
+
+    If that times out and no copy can be accepting writes, the nodes are power-cycled and started again.
+    """
     try:
         await cold_start.carry_out(deployment, cluster, cold, progress)
     except DeadlineExceeded:  # a cluster that is stuck doesn't stop either
@@ -128,10 +132,11 @@ async def restore_all(
     force: bool = False,
     away: Collection[str] = (),
 ) -> dict[str, tuple[PlannedStep, ...]]:
-    """Restore every node of a settled cluster that has to be, and return node → steps.
+    """Make the failed copies on all nodes streaming standbys again, and return node → the steps that were run.
 
-    Those that are down come first and all at once, then, one after another, what doesn't stream by itself even now:
-    a cluster stopped on several nodes at the same time might lose its quorum. Those that are ``away`` stay so.
+    Nodes that are down come first, all at once. The others follow one by one, because stopping the stack on several
+    might lose the quorum. ``force`` may overwrite data that no other copy has; the unreachable nodes ``away`` are
+    skipped.
     """
     done: dict[str, tuple[PlannedStep, ...]] = {}
 
@@ -197,7 +202,7 @@ async def _settle(deployment: Deployment, cluster: Cluster, note: Note) -> Pacem
 
 
 def _list_expected(state: PacemakerState) -> set[tuple[str, str]]:
-    """Return the instance and the node of each copy that can be expected to stream, but doesn't yet.
+    """Return (instance, node) of each standby that should begin to stream without a repair, but has not yet.
 
     That is one on a node that runs the stack; after a failure there only one that runs as a standby again.
     A server that refuses connections can't be asked.

@@ -56,17 +56,21 @@ class ColdPlan:
 
     @property
     def losses(self) -> dict[str, str]:
-        """Pair → the acknowledged commits that the start may lose."""
+        """Instance → a text on the acknowledged commits that the start may lose, for synchronous pairs at risk."""
         return {name: f"{name}: {ranking.loss}" for name, ranking in self.rankings.items() if ranking.loss}
 
     @property
     def recover(self) -> tuple[CopyName, ...]:
-        """The copies that need crash recovery before PAF may see them."""
+        """The (instance, node) of each crashed copy on a starting node; PAF needs its crash recovery done first."""
         crashed = (name for name, copy in self.found.items() if copy.data and copy.data.crashed)
         return tuple((instance, node) for instance, node in crashed if node in self.start)
 
     def may_lose_commits(self, instance: Instance) -> bool:
-        """Say whether another copy may have commits that the best lacks; pair-keeper's records can rule it out."""
+        """Say whether another copy may have commits that the copy chosen for promotion lacks.
+
+        That is so if their histories have diverged, or one can't be read, unless a synchronous pair's records rule it
+        out.
+        """
         ranking = self.rankings[instance.name]
         is_compared = all(self.found[instance.name, node].data for node in instance.nodes)
         return bool(ranking.loss) or ranking.is_parted or not (instance.is_pair or is_compared)
@@ -78,7 +82,11 @@ class ColdPlan:
 
 
 def make_cold_plan(cluster: Cluster, found: Mapping[CopyName, Found], held: Collection[CopyName] = ()) -> ColdPlan:
-    """Rank the copies, and start as few nodes with stale copies as quorum allows; ``held`` copies never start."""
+    """Return the plan to start a stopped cluster: which copies are promoted, and which nodes start first.
+
+    ``found`` maps (instance, node) to the inspected copy. As few nodes with stale copies start as the quorum allows.
+    The ``held`` copies are blocked from starting, so they do not count as stale.
+    """
     rankings, nodes = {}, [node.name for node in cluster.nodes]
     for instance in cluster.instances:
         copies = {node: found[instance.name, node] for node in instance.nodes}
@@ -86,7 +94,9 @@ def make_cold_plan(cluster: Cluster, found: Mapping[CopyName, Found], held: Coll
         stale = frozenset(node for node in ranking.stale if (instance.name, node) not in held)
         rankings[instance.name] = replace(ranking, stale=stale)
     away = tuple(dict.fromkeys(node for (_, node), copy in found.items() if copy.away))
-    behind = [node for node in nodes if node not in away and any(node in seen.stale for seen in rankings.values())]
+    behind = [
+        node for node in nodes if node not in away and any(node in ranked.stale for ranked in rankings.values())
+    ]
     start = [node for node in nodes if is_started_first(node, [*rankings.values()])]
     for node in behind:
         if node not in start and 2 * (len(start) + cluster.witness) <= len(nodes) + cluster.witness:
@@ -95,7 +105,7 @@ def make_cold_plan(cluster: Cluster, found: Mapping[CopyName, Found], held: Coll
 
 
 def list_steps(cold: ColdPlan) -> tuple[PlannedStep, ...]:
-    """Return the plan as ``--dry-run`` shows it."""
+    """Return the steps of the plan for starting a stopped cluster, as ``--dry-run`` shows them."""
     steps = [
         PlannedStep("first", name, f"{name}: bring {ranking.best} up first: {ranking.why}", ranking.why)
         for name, ranking in cold.rankings.items()
@@ -110,7 +120,9 @@ def list_steps(cold: ColdPlan) -> tuple[PlannedStep, ...]:
 async def plan(
     deployment: Deployment, cluster: Cluster, away: Collection[str] = (), held: Collection[CopyName] = ()
 ) -> ColdPlan:
-    """Inspect the copies on all nodes that aren't ``away``, and plan a cold start; ``held`` copies never start.
+    """Inspect the copies, and plan a cold start: that of a cluster without a primary, from its best copies.
+
+    This stops the nodes' automatic rejoin. ``away`` are unreachable nodes; ``held`` copies are blocked from starting.
 
     Raises:
         DeploymentError: an instance has no data anywhere.
@@ -135,19 +147,22 @@ async def plan(
 async def _add_timelines(deployment: Deployment, instance: Instance, cold: ColdPlan) -> ColdPlan:
     """Return the plan with the instance's highest used timeline; only the archive knows that of a lost copy."""
     name, ranking = instance.name, cold.rankings[instance.name]
-    seen = {node: cold.found[name, node].reached[0] for node in instance.nodes}
-    taken = max(seen.values())
-    if deployment.topology.archive and instance.archive and not all(seen.values()):
-        known = await ask_archive(deployment.machine(ranking.best), name, seen.values())
+    timelines = {node: cold.found[name, node].reached[0] for node in instance.nodes}
+    taken = max(timelines.values())
+    if deployment.topology.archive and instance.archive and not all(timelines.values()):
+        known = await ask_archive(deployment.machine(ranking.best), name, timelines.values())
         taken = known.taken
-        if known.archived > seen[ranking.best]:
+        if known.archived > timelines[ranking.best]:
             later = f"the archive has the later timeline {known.archived}, so --from-archive may keep more commits"
             ranking = replace(ranking, why=f"{ranking.why}; {later}")
     return replace(cold, rankings=cold.rankings | {name: ranking}, taken={**cold.taken, name: taken})
 
 
 async def _inspect_copies(deployment: Deployment, instance: Instance, away: Collection[str]) -> dict[str, Found]:
-    """Return node → copy, with a hash of the WAL that the copies of the newest timeline should have in common."""
+    """Return node → copy, with a hash of the WAL that the copies of the newest timeline should have in common.
+
+    The nodes in ``away`` are unreachable, and are not asked.
+    """
     paths: dict[str, InstancePaths] = {}
 
     async def inspect(node: str) -> Found:
@@ -167,7 +182,10 @@ async def _inspect_copies(deployment: Deployment, instance: Instance, away: Coll
 
 
 async def carry_out(deployment: Deployment, cluster: Cluster, cold: ColdPlan, progress: Progress) -> None:
-    """Stop the cluster, recover crashed copies, favor the best copies, and start the first nodes; repeatable."""
+    """Stop the cluster, and start it by the plan ``cold``, so that its best copies are promoted; safe to repeat.
+
+    Crashed copies are recovered first. Of a synchronous pair, the best copy is declared the only promotable one.
+    """
     nodes = [node for node in deployment.nodes(cluster) if node.name not in cold.away]
     await together(*(stop_units(cluster, node, STANDALONE) for node in nodes))
     if running := [node for node in nodes if await is_stack_active(node, cluster)]:
@@ -188,7 +206,10 @@ async def carry_out(deployment: Deployment, cluster: Cluster, cold: ColdPlan, pr
 async def prepare_copies(
     deployment: Deployment, cluster: Cluster, cold: ColdPlan, progress: Progress
 ) -> dict[str, dict[str, Marks]]:
-    """Prepare the stopped copies for a cold start; return pair → node → pair-keeper's records of running alone."""
+    """Make each instance's best stopped copy promotable, and run crash recovery where the plan ``cold`` needs it.
+
+    Returns two-node synchronous instance → node → its marks, the files that record which copy has all commits.
+    """
     nodes = [node for node in deployment.nodes(cluster) if node.name not in cold.away]
     await together(*(_end_recoveries(node, cluster, cold) for node in nodes))
     marks = {pair.name: await _confirm_marks(cold, pair.name, nodes) for pair in cluster.instances if pair.is_pair}
@@ -211,7 +232,7 @@ async def prepare_copies(
 
 
 async def _end_recoveries(node: Node, cluster: Cluster, cold: ColdPlan) -> None:
-    """Stop what interrupted recoveries have left running, and put back the data that they have set aside."""
+    """On one node, stop the servers of interrupted archive recoveries, and move the old data directories back."""
     for instance in (instance for instance in cluster.instances if node.name in instance.nodes):
         await put_old_data_back(node, instance.paths)
         if cold.found[instance.name, node.name].data is None:
@@ -219,7 +240,11 @@ async def _end_recoveries(node: Node, cluster: Cluster, cold: ColdPlan) -> None:
 
 
 async def _confirm_marks(cold: ColdPlan, pair: str, nodes: list[Node]) -> dict[str, Marks]:
-    """Return node → pair-keeper's records of a stopped pair; refuse if the other copy has served since the plan."""
+    """Return node → the marks of a stopped synchronous pair: the files that record which copy has all commits.
+
+    A run outside the cluster is added to the marks. Raises ``RestoreRefused`` if the copy that is not to be promoted
+    has committed alone since the plan ``cold`` was made.
+    """
     marks = {}
     for node in nodes:
         current = marks[node.name] = await read_marks(node, pair)

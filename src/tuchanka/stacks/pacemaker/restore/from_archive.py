@@ -54,9 +54,11 @@ class PacemakerSwap:
 
     @property
     def _nodes(self) -> list[Node]:
+        """The cluster's nodes without the unreachable ones (``away``)."""
         return [node for node in self.deployment.nodes(self.cluster) if node.name not in self.away]
 
     def _list_nodes(self, copy: Refill) -> tuple[str, ...]:
+        """Return the names of the reachable nodes of the instance that ``copy`` is recovered for."""
         return leave_nodes_out(self.cluster.instance(copy.instance), self.away).nodes
 
     def _list_others(self) -> list[tuple[str, str]]:
@@ -66,7 +68,11 @@ class PacemakerSwap:
         ]
 
     async def check(self) -> None:
-        """Set ``keeps_running``, and refuse a running cluster that would not stop or restart the copies."""
+        """Decide whether the cluster ``keeps_running`` during a recovery from the archive, and power its nodes on.
+
+        If it does, record its present problems in ``unrelated``, and raise ``DeploymentError`` if Pacemaker would not
+        restart a copy of the instances to recover (``refills``).
+        """
         await together(*map(make_ready, self._nodes))
         state = await observe_until_known(
             partial(observe, self.deployment, self.cluster), partial(find_start_unknowns, away=self.away)
@@ -116,14 +122,18 @@ class PacemakerSwap:
             raise RestoreRefused(what, where=", ".join(running), hint="reset the machine, then run the command again")
 
     async def promote(self, progress: Progress) -> None:
-        """Make the recovered copies primaries."""
+        """Promote the copies recovered from the archive; a stopped cluster is started without the other copies."""
         deployment, cluster = self.deployment, self.cluster
         for copy in self.refills:
             await together(*(forget_identifier(deployment.machine(n), copy.instance) for n in self._list_nodes(copy)))
             await deployment.machine(copy.node).run(["rm", "-f", f"{LAST_RECORDS}/{copy.instance}"])
         if not self.keeps_running:
             await together(
-                *(make_ready(own) for own in deployment.machines_of((cluster,)) if own.name not in self.away)
+                *(
+                    make_ready(machine)
+                    for machine in deployment.machines_of((cluster,))
+                    if machine.name not in self.away
+                )
             )
             await self._mark_others(HOLD)
             cold = await cold_start.plan(deployment, cluster, self.away, self._list_others())

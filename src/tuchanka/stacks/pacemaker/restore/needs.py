@@ -15,6 +15,8 @@ def need_of(state: ClusterState, purpose: Purpose) -> Need:
 
     ``up`` never prompts, so it waits for copies that may still be promoted. ``restore`` asks before a cold start,
     and waits only where there is quorum. ``start`` stops nothing that runs.
+
+    "time" means that Pacemaker may still promote a copy; "cold start", a restart from the most advanced copies.
     """
     match purpose:
         case "up":
@@ -69,7 +71,10 @@ def may_serve(state: ClusterState) -> bool:
 
 
 def _waits_in_vain(state: ClusterState) -> bool:
-    """Whether no copy will be promoted: copies run, none of them has a score, and one that is down may be newer."""
+    """Say whether no copy will be promoted by waiting, because a node that is down may have newer data.
+
+    Either each instance is a synchronous pair that waits for that node, or no running standby has a promotion score.
+    """
     if all(instance.awaits_node for instance in state.instances) and not may_serve(state):
         return True
     running = [copy for instance in state.instances for copy in instance.copies if copy.role == "standby"]
@@ -78,12 +83,12 @@ def _waits_in_vain(state: ClusterState) -> bool:
         bool(running and nodes_down(state))
         and fenced
         and not may_serve(state)
-        and all(one.unelectable for one in running)
+        and all(standby.unelectable for standby in running)
     )
 
 
 def _waits_for_somebody(state: ClusterState) -> bool:
-    """Say whether each instance has a copy that started without its peers, and only a command may promote."""
+    """Say whether each instance has a copy that needs a manual promotion, since an absent node may be newer."""
     return all(
         any(reason.code == "alone" for copy in instance.copies for reason in copy.found)
         for instance in state.instances

@@ -30,7 +30,9 @@ FAILOVER_S = 30.0
 async def plan_cold_start(
     deployment: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress
 ) -> ColdStart | None:
-    """Return which copies to bring up first, if the cluster needs that; its machines are switched on then.
+    """Return the plan to start instances without a primary from their best copies; ``None`` if none is needed.
+
+    ``purpose`` is the calling command. This may wait for a failover, and power the cluster's machines on.
 
     Raises:
         DeploymentError: an administrator has forbidden a promotion; nothing serves until that is taken back.
@@ -43,8 +45,8 @@ async def plan_cold_start(
     if purpose != "start" and await _gets_primary(deployment, cluster, state, purpose, progress):
         return None
     away = await switch_on(deployment, cluster)
-    look = partial(_observe_outcome, deployment, cluster)
-    state = await observe_until_known(look, partial(find_start_unknowns, away=away))
+    observe_cluster = partial(_observe_outcome, deployment, cluster)
+    state = await observe_until_known(observe_cluster, partial(find_start_unknowns, away=away))
     if need_of(state, purpose) == "nothing":
         return None
     cold = await cold_start.plan(deployment, cluster, away)
@@ -55,12 +57,17 @@ async def plan_cold_start(
 async def _find_stopped_by_recovery(
     deployment: Deployment, cluster: Cluster, state: PacemakerState
 ) -> tuple[Instance, ...]:
+    """Return the instances without a primary that an unfinished archive recovery has left banned in Pacemaker."""
     unserved = [instance for instance in cluster.instances if not state.instance(instance.name).primary]
     banned = dict(await bans.read_bans(deployment, state)) if unserved and state.quorum.quorate else {}
     return tuple(instance for instance in unserved if instance.name in banned)
 
 
 def _offer(cluster: Cluster, cold: cold_start.ColdPlan, purpose: Purpose, carry_out: Work) -> ColdStart:
+    """Return the start plan ``cold`` as steps for the user to confirm, with ``carry_out``, which will run them.
+
+    If acknowledged commits may be lost, raise ``RestoreRefused``, unless the command (``purpose``) is ``restore``.
+    """
     if purpose != "restore":
         cold.refuse_losses(cluster.name)
     steps = cold_start.list_steps(cold)
@@ -89,7 +96,10 @@ async def _observe_outcome(deployment: Deployment, cluster: Cluster, *, thorough
 async def _gets_primary(
     deployment: Deployment, cluster: Cluster, state: PacemakerState, purpose: Purpose, progress: Progress
 ) -> bool:
-    """Say whether the cluster has a primary, or elects one in the time that a failover takes."""
+    """Say whether the cluster has a primary, or elects one in the time that a failover takes.
+
+    ``purpose`` is the calling command. Raises ``DeploymentError`` if a constraint forbids the promotion.
+    """
     if need_of(state, purpose) != "nothing" and state.quorum.quorate:
         state = await _observe_outcome(deployment, cluster, thorough=True)
         refuse_forbidden(state)
@@ -108,7 +118,7 @@ async def _gets_primary(
 
 
 async def plan_all(deployment: Deployment, cluster: Cluster, *, force: bool) -> tuple[PlannedStep, ...]:
-    """Return the steps for every node with a copy that doesn't stream."""
+    """Return the planned repair steps of all nodes with a failed standby; ``force`` may overwrite unique data."""
     failed = await bring_up.find_nodes_to_restore(deployment, cluster)
     plans = [await repair.RemoteRestorer(deployment, cluster, node, force=force).offer() for node in failed]
     return tuple(step for plan in plans for step in plan.steps)
@@ -117,9 +127,10 @@ async def plan_all(deployment: Deployment, cluster: Cluster, *, force: bool) -> 
 async def restore_all(
     deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool, away: Sequence[str]
 ) -> tuple[PlannedStep, ...]:
-    """Let the cluster settle, restore what doesn't stream then, and return the steps.
+    """Wait for the primaries, repair the standbys that don't stream then, and return the steps that were run.
 
-    A standby that has started by itself needs no steps, but can't take over before it has a promotion score.
+    ``force`` may overwrite data that no other copy has; the unreachable nodes ``away`` are skipped. It also waits for
+    the promotion scores, without which a standby that has started by itself can't take over.
     """
     state = await bring_up.settle(deployment, cluster, progress)
     done = await bring_up.restore_all(deployment, cluster, state, progress, force=force, away=away)

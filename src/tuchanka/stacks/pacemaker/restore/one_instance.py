@@ -19,13 +19,17 @@ from tuchanka.topology.types import Cluster
 async def promote_copy(
     deployment: Deployment, cluster: Cluster, instance: Instance, best: str, note: Note, *, is_forced: bool
 ) -> None:
-    """Have Pacemaker start and promote the copy on ``best``; ``instance`` has only the nodes that answer."""
+    """Have Pacemaker start and promote the copy on the node ``best``, and wait until it accepts writes.
+
+    ``instance`` lists only reachable nodes. In a synchronous pair, that copy is first declared the only promotable
+    one; ``is_forced`` says that it may lack acknowledged commits.
+    """
     name, nodes, machine = instance.name, [*map(deployment.machine, instance.nodes)], deployment.machine(best)
     if instance.is_pair:
         marks = dict(zip(instance.nodes, await together(*(read_marks(node, name) for node in nodes)), strict=True))
         await declare_sole(nodes, name, best, marks, is_forced=is_forced)
-        forget_ticket = ["systemctl", "try-restart", f"pair-keeper@{name}.service"]
-        await together(*(node.run(forget_ticket) for node in nodes if node.name != best))
+        restart_keeper = ["systemctl", "try-restart", f"pair-keeper@{name}.service"]
+        await together(*(node.run(restart_keeper) for node in nodes if node.name != best))
     state = await observe(deployment, cluster)
     is_online = state.node(best).stack_running and state.node(best).online
     contact = machine if is_online else (await control.find_contact(deployment, cluster)).machine
@@ -47,7 +51,7 @@ async def promote_copy(
 async def start_again(
     deployment: Deployment, cluster: Cluster, cold: cold_start.ColdPlan, progress: Progress
 ) -> None:
-    """Start the instances that an abandoned recovery has left stopped, each from its most advanced copy."""
+    """Start the instances that an abandoned archive recovery left stopped, from the copies that ``cold`` chose."""
     instances = tuple(map(cluster.instance, cold.best))
     with progress.step("stop", ", ".join(cold.best)) as note:
         for instance in instances:

@@ -62,26 +62,27 @@ class RemoteRestorer(Restorer):
     def __init__(
         self, deployment: Deployment, cluster: Cluster, node: str, instance: str | None = None, *, force: bool = False
     ) -> None:
+        """Prepare to repair ``instance``, or all instances, on ``node``; ``force`` may overwrite unique data."""
         names = [instance] if instance else []
         super().__init__(deployment.machine(node), node_settings(cluster, node), names, force=force)
         self.deployment, self.cluster = deployment, cluster
         self.instances = tuple(
-            replace(kept, needed_standbys=count_needed_standbys(instance), accepts_loss=instance.accept_loss)
-            for kept in self.instances
-            for instance in [cluster.instance(kept.name)]
+            replace(local, needed_standbys=count_needed_standbys(instance), accepts_loss=instance.accept_loss)
+            for local in self.instances
+            for instance in [cluster.instance(local.name)]
         )
         self.banned: set[str] = set()
         """The instances that a recovery had banned from the node; a second plan bans them again."""
 
     async def plan(self) -> Steps:
-        """Power the node on, and return its restore steps; a failed earlier attempt may have had it fenced."""
+        """Power the node on, and return its repair steps; after a failed attempt, renew its Pacemaker bans."""
         await make_ready(self.machine)
         for name in (name for name in self.banned if self.failed_methods.get(name)):
             await bans.ban_copies(self.deployment, self.cluster, name, [self.node], ignore_note)
         return await super().plan()
 
     def list_losses(self, steps: Steps) -> list[Loss]:
-        """Return the losses of the steps that need the user's consent; ``force`` is that consent."""
+        """Return the commits that the steps would discard, for the user to confirm; none with ``force``."""
         return [
             Loss("commits", step.instance, self.node, step.loss) for step in steps if step.loss and not self.force
         ]
@@ -111,7 +112,7 @@ class RemoteRestorer(Restorer):
                 await wait_healthy(self.deployment, self.cluster, note=note, unless=is_done)
 
     async def make_standbys(self, steps: Steps, progress: Progress) -> None:
-        """Carry out the steps, until the copies receive WAL."""
+        """Wait for any pending fencing of the node, then run the repair steps until its copies receive WAL."""
         self.progress = progress
         self.streaming_timeout_s = HEALTHY_S + timing_of(self.deployment.topology, self.cluster).start_timeout_s
         await wait_fenced(self.deployment, self.cluster, self.node)
@@ -133,7 +134,10 @@ class RemoteRestorer(Restorer):
         return extract_node(await observe(self.deployment, self.cluster), self.node)
 
     async def survey(self) -> NodeSeen:
-        """Stop the node's automatic start or rejoin, and return its state, with its bans, once that is known."""
+        """Stop the node's automatic start or rejoin, and return its state once that is known.
+
+        This also sets ``banned``: the instances that an archive recovery has banned from the node in Pacemaker.
+        """
         await end_wait(self.cluster, self.machine)
         observe_cluster = partial(observe, self.deployment, self.cluster)
         state = await observe_until_known(observe_cluster, partial(find_node_unknowns, node=self.node))
@@ -152,6 +156,7 @@ class RemoteRestorer(Restorer):
         return await read_primary(self.machine, kept, copy, done.stdout, archived=self._is_archived(kept))
 
     def _is_archived(self, kept: KeptInstance) -> bool:
+        """Say whether the instance ``kept`` archives its WAL."""
         return self.deployment.topology.archive is not None and self.cluster.instance(kept.name).archive
 
     async def ask_position(self, kept: KeptInstance, primary: str) -> str:
@@ -183,11 +188,14 @@ class RemoteRestorer(Restorer):
         await stop_node(self.cluster, self.machine)
 
     async def tell_pacemaker(self, kept: KeptInstance, command: list[str]) -> None:
-        """Run a Pacemaker command on the node of the instance's primary."""
+        """Run a Pacemaker command on the node that has the primary of the instance ``kept``."""
         await self.deployment.machine(await self.locate_primary(kept)).run(command)
 
     async def change_data(self, kept: KeptInstance, step: RestoreStep, note: Note) -> None:
-        """Carry out a step that changes the copy's data, and drop the role that an interrupted rewind left."""
+        """Run a repair step, such as a rewind or base backup, on the node's copy of the instance ``kept``.
+
+        After a restart or base backup, this also drops the role that an interrupted rewind has left on the primary.
+        """
         machine, paths, port = self.machine, kept.paths, kept.port
         if step.action == "rewind" and step.fork:
             source, archived = self.deployment.machine(await self.locate_primary(kept)), self._is_archived(kept)
@@ -230,7 +238,7 @@ def extract_node(state: PacemakerState, name: str) -> NodeSeen:
 
 def only_counts_failures(state: PacemakerState, cluster: Cluster, node: str) -> bool:
     """Say whether nothing is wrong except fail counts on other nodes, which this node's restore does not reset."""
-    nodes = tuple(seen if seen.name == node else replace(seen, fail_counts={}) for seen in state.nodes)
+    nodes = tuple(peer if peer.name == node else replace(peer, fail_counts={}) for peer in state.nodes)
     return not list_problems(replace(state, nodes=nodes), cluster)
 
 

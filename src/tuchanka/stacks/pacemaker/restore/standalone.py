@@ -49,24 +49,28 @@ async def plan(deployment: Deployment, cluster: Cluster, node: str) -> Restore:
     machine, settings, steps = deployment.machine(node), node_settings(cluster, node), []
     await make_ready(machine)
     state = await observe(deployment, cluster)
-    for kept in settings.instances:
-        primary = has_primaries(state) and state.instance(kept.name).primary
-        if primary := primary or await find_primary(machine, settings, kept):
+    for instance in settings.instances:
+        primary = has_primaries(state) and state.instance(instance.name).primary
+        if primary := primary or await find_primary(machine, settings, instance):
             hint = f"run 'tuchanka restore {cluster.name}' to rejoin the failed nodes"
-            raise RestoreRefused(f"{kept.name} has a primary on {primary}", where=node, hint=hint)
-        copy = await inspect_copy(machine, await locate_copy(machine, kept.paths))
+            raise RestoreRefused(f"{instance.name} has a primary on {primary}", where=node, hint=hint)
+        copy = await inspect_copy(machine, await locate_copy(machine, instance.paths))
         if copy.data is None or copy.half_rewound:
-            what, hint = f"{kept.name} has no data that can be trusted", "choose another node, or use --from-archive"
+            what, hint = (
+                f"{instance.name} has no data that can be trusted",
+                "choose another node, or use --from-archive",
+            )
             raise RestoreRefused(what, where=node, hint=hint, code="no-usable-data")
         loss = f"other nodes may have commits after {copy.written}"
         loss = "it has every acknowledged commit" if copy.marks and copy.marks.must_lead else loss
         address = find_client_address(cluster.node(node))
-        text = f"{kept.name}: promote {node} without the cluster, at {address}:{kept.port}; {loss}"
-        steps.append(PlannedStep("standalone", kept.name, text, loss))
+        text = f"{instance.name}: promote {node} without the cluster, at {address}:{instance.port}; {loss}"
+        steps.append(PlannedStep("standalone", instance.name, text, loss))
     return Restore(tuple(steps), partial(_carry_out, machine, cluster))
 
 
 async def _carry_out(machine: Node, cluster: Cluster, progress: Progress) -> None:
+    """Stop the cluster stack on the machine, and promote each of its copies outside Pacemaker."""
     with progress.step("stop", machine.name):
         await stop_node(cluster, machine)
     for instance in (instance for instance in cluster.instances if machine.name in instance.nodes):
@@ -75,16 +79,19 @@ async def _carry_out(machine: Node, cluster: Cluster, progress: Progress) -> Non
 
 
 async def _choose_timeline(machine: Node, instance: Instance) -> None:
-    """Put back data that a recovery has set aside, and make its next timeline higher than those of the lost nodes."""
+    """Undo an interrupted archive recovery, and make the copy's next timeline higher than any in the archive."""
     await put_old_data_back(machine, instance.paths)
     has_archive = instance.archive and (await machine.run(["test", "-e", FETCH], check=False)).status == 0
-    seen = [1, *await list_histories(machine, instance.paths.data)]
-    taken = (await ask_archive(machine, instance.name, seen)).taken if has_archive else 0
-    await prepare_timeline(machine, instance.paths, taken)
+    timelines = [1, *await list_histories(machine, instance.paths.data)]
+    highest = (await ask_archive(machine, instance.name, timelines)).taken if has_archive else 0
+    await prepare_timeline(machine, instance.paths, highest)
 
 
 async def _prepare_promotion(machine: Node, instance: Instance, unit: str) -> None:
-    """Start the copy as a standby in ``unit``, and replay its WAL; only then mark a pair's other copy outdated."""
+    """Start the copy as a standby in the systemd ``unit``, outside Pacemaker, and replay all its WAL.
+
+    In a synchronous pair, the copy is only then recorded as the sole one that may be promoted.
+    """
     paths = instance.paths
     # Without its pair's keeper, a consumer of a failover slot would wait for the lost standby.
     settings = SETTINGS + " -c synchronized_standby_slots=" * instance.failover_slots
@@ -109,7 +116,10 @@ async def _prepare_promotion(machine: Node, instance: Instance, unit: str) -> No
 
 
 async def _promote(machine: Node, instance: Instance) -> None:
-    """Promote a copy without a login on the standby, and verify that it commits; safe to repeat."""
+    """Promote a copy outside Pacemaker, without an SQL login while it is a standby, and wait for a test commit.
+
+    It may then archive WAL, although no cluster has promoted it. Safe to repeat.
+    """
     paths, unit = instance.paths, STANDALONE.replace("*", instance.name)
     is_running = not (await machine.run(["systemctl", "is-active", "--quiet", unit], check=False)).status
     if not is_running:

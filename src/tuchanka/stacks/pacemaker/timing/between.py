@@ -36,7 +36,10 @@ OF_THE_VOTE = (quorum_device_decides_in_time, stale_vote_expires_in_time)
 
 
 def _list_states(old: Timing, new: Timing, parts: Sequence[Part]) -> Iterator[Timing]:
-    """Yield the timeouts after each of the ``parts`` has changed, without a profile if the two profiles differ."""
+    """Yield the mix of ``old`` and ``new`` timeouts after each of the ``parts`` (CIB, Corosync, node files) changes.
+
+    If the two timing profiles differ, the mixes name none, so that no profile's own rules apply.
+    """
     state = old if old.profile == new.profile else replace(old, profile="")
     for part in parts:
         state = replace(state, **{key: getattr(new, key) for key in FIELDS[part]})
@@ -44,7 +47,7 @@ def _list_states(old: Timing, new: Timing, parts: Sequence[Part]) -> Iterator[Ti
 
 
 def order(cluster: str, old: Timing, begun: Sequence[Timing], new: Timing) -> tuple[Part, ...]:
-    """Return the order in which the CIB, Corosync and the nodes' files get the ``new`` timeouts.
+    """Return a safe order in which the CIB ("shared"), Corosync ("quorum") and the "nodes" get the ``new`` timeouts.
 
     ``begun`` are the targets of unfinished changes; such a change is reverted in the reverse order.
 
@@ -62,10 +65,10 @@ def order(cluster: str, old: Timing, begun: Sequence[Timing], new: Timing) -> tu
 
 
 def _find_safe_order(cluster: str, old: Timing, new: Timing) -> tuple[Part, ...]:
-    """Return the order of the parts in which no timing rule is violated on the way from ``old`` to ``new``.
+    """Return an order for changing the CIB, Corosync and the node files from ``old`` to ``new`` timeouts, or raise.
 
-    The rules must hold for the watchdogs that both ends allow for. Among such orders, that one wins in which they
-    hold soonest for slower watchdogs.
+    No timing rule that holds at both ends may be violated on the way, for the watchdog delay that both ends allow
+    for. Among such orders, the one wins in which the rules hold soonest for slower watchdogs.
     """
     factor = min(old.reset_factor, new.reset_factor)
 
@@ -97,7 +100,11 @@ def _find_safe_order(cluster: str, old: Timing, new: Timing) -> tuple[Part, ...]
 
 
 def _has_its_agents(old: Timing, new: Timing, parts: Sequence[Part]) -> bool:
-    """Say whether the nodes have our resource agent, and that of the commit fence, whenever the CIB names them."""
+    """Say whether, with changes in the order ``parts``, the CIB never names an agent that the nodes lack.
+
+    So the files ("nodes") must precede the CIB ("shared") if tuchanka's resource agent or its fence agent for
+    synchronous pairs is added, and follow it if one is removed.
+    """
     nodes_first = parts.index("nodes") < parts.index("shared")
     changes = ((not old.helpers.stock, not new.helpers.stock), (old.only_pairs, new.only_pairs))
     return all(comes in {had, nodes_first} for had, comes in changes)

@@ -22,7 +22,7 @@ LONGEST_S = 3600
 
 
 def timing_of(topology: Topology, cluster: Cluster) -> Timing:
-    """Return the timeouts of one cluster of the topology, which allow for its ``reset_factor``.
+    """Return a cluster's timeouts, for watchdogs that reset only after ``reset_factor`` times their timeout.
 
     ``stonith_watchdog_timeout_ms`` grows by the time that the watchdogs are late, so the safety margin stays. A value
     in the topology that suffices for exact watchdogs is raised on servers, as far as the rules ask; a lab keeps it,
@@ -60,16 +60,16 @@ def timing_with_exact_watchdogs(topology: Topology, cluster: Cluster) -> Timing:
 
 
 def _find_violations(timing: Timing) -> set[str]:
+    """Return the names of the rules that the timeouts violate."""
     return {rule.name for rule in rules(timing) if not rule.holds}
 
 
 def _fit_profile_to_cluster(topology: Topology, cluster: Cluster) -> Timing:
-    """Return the profile's timeouts and the overrides, with the cluster's witness, fencing and helpers.
+    """Return the timing profile's timeouts with the user's overrides, adapted to the cluster's witness and fencing.
 
-    ``stonith_watchdog_timeout_ms`` depends on the cluster, unless the topology says what it is. Without a quorum
-    device nothing waits for its vote: it is shorter by the profile's ``qdevice_sync_timeout_ms``, as far as the other
-    rules allow. Without the helpers a node with a frozen corosync lives longer: then it is as long as
-    the profile's other timeouts ask for.
+    Unless the topology sets ``stonith_watchdog_timeout_ms``, it is shorter by the profile's
+    ``qdevice_sync_timeout_ms`` without a quorum device, as far as the other rules allow. With plain PAF and
+    Pacemaker, a node with a frozen Corosync lives longer, so it is as long as the profile's other timeouts require.
     Raises TopologyError like ``derive``.
     """
     pairs = [instance.is_pair for instance in cluster.instances]
@@ -77,7 +77,7 @@ def _fit_profile_to_cluster(topology: Topology, cluster: Cluster) -> Timing:
 
     def here(timing: Timing) -> Timing:
         levels = Fencing(cluster.fencing.levels, commit_fence=cluster.fencing.commit_fence)
-        archive = topology.archive is not None and any(one.archive for one in cluster.instances)
+        archive = topology.archive is not None and any(entry.archive for entry in cluster.instances)
         timing = replace(timing, has_pairs=any(pairs), only_pairs=all(pairs))
         return replace(
             timing, quorum_device=cluster.witness, fencing=levels, helpers=topology.helpers, archive=archive
@@ -92,7 +92,8 @@ def _fit_profile_to_cluster(topology: Topology, cluster: Cluster) -> Timing:
         waits = max(map(_waits_s, cluster.fencing.devices), default=0.0)
         waits += cluster.found.fencing_wait_s if cluster.found else 0
         synchronous = topology.adopted and any(
-            own.synchronous and not (own.found and own.found.replication == "switched") for own in cluster.instances
+            adopted.synchronous and not (adopted.found and adopted.found.replication == "switched")
+            for adopted in cluster.instances
         )
         timing = replace(timing, device_waits=waits, synchronous=synchronous, waits_for_tcp=synchronous)
         timing = replace(timing, stock_qdevice=topology.adopted, stock_fence_agents=topology.adopted)
@@ -109,18 +110,20 @@ def _fit_profile_to_cluster(topology: Topology, cluster: Cluster) -> Timing:
 
 
 def _waits_s(device: FencingDevice) -> float:
-    """Return how long a device waits in a reboot, on average: before it, and after each of off and on.
+    """Return the mean seconds that a fencing device waits in a reboot: before it, and after each of off and on.
 
     Sources: fence_ipmilan(8); Pacemaker Explained, "Special Instance Attributes for Fencing Resources".
     """
-    told = device.parameters
-    least, most = (seconds(told.get(name, "").rpartition(":")[2]) for name in ("pcmk_delay_base", "pcmk_delay_max"))
-    power = seconds(told.get("power_wait", "2" if device.agent in IPMI_AGENTS else "0"))
-    return (least + max(least, most)) / 2 + seconds(told.get("delay")) + 2 * power
+    parameters = device.parameters
+    least, most = (
+        seconds(parameters.get(name, "").rpartition(":")[2]) for name in ("pcmk_delay_base", "pcmk_delay_max")
+    )
+    power = seconds(parameters.get("power_wait", "2" if device.agent in IPMI_AGENTS else "0"))
+    return (least + max(least, most)) / 2 + seconds(parameters.get("delay")) + 2 * power
 
 
 def unfenced(cluster: Cluster) -> list[str]:
-    """Return the nodes that have no device, where only devices fence."""
+    """Return the nodes that can't be fenced: devices are the only fencing level, and the node has none."""
     fencing = cluster.fencing
     return [node.name for node in cluster.nodes if fencing.levels == ("device",) and not fencing.device_of(node.name)]
 
@@ -137,11 +140,11 @@ def without_failover(cluster: Cluster) -> dict[str, str]:
 
 
 def derive(topology: Topology, *, needs_witness: bool = False, only_pairs: bool = False) -> Timing:
-    """Return the profile's timeouts with the topology's overrides laid over them, for a cluster with a quorum device.
+    """Return the timing profile's timeouts with the topology's overrides, for a cluster with a quorum device.
 
-    ``needs_witness``: without the witness's vote, half of the nodes would lose their quorum.
-    Raises TopologyError (key ``profile`` or ``timing.KEY``) for an unknown profile, an unknown key, or a value
-    that isn't a whole number from 1 to an hour.
+    ``needs_witness``: without the witness's vote, half of the nodes would lose their quorum. ``only_pairs``: each
+    instance has two synchronous copies, of which one may go on alone. Raises TopologyError for an unknown profile, an
+    unknown key, or a value that isn't a whole number from 1 to an hour.
     """
     base = PROFILES.get(topology.profile)
     if base is None:
@@ -163,9 +166,10 @@ def _derive_vote_timeout(topology: Topology, timing: Timing) -> Timing:
 
 
 def _as_made(topology: Topology, *, needs_witness: bool) -> dict[str, Any]:
-    """Return the overrides of the profile: its values when deployed, and longer ones if it ``needs_witness``.
+    """Return key → timeout to use instead of the timing profile's defaults: those at deployment, or longer ones.
 
-    The short timeouts of ``steady`` only hold together, so an override of one of them selects the long ones as well.
+    The profile ``steady`` gets its longer timeouts if quorum depends on the witness (``needs_witness``), or if the
+    user overrides one of its short timeouts, which only hold together.
     """
     deployed = {key: value for key, value in topology.profile_was.items() if key in KEYS}
     is_short = topology.profile == STEADY.profile and deployed.get("token_ms", STEADY.token_ms) == STEADY.token_ms

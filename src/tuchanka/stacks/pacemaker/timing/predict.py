@@ -91,10 +91,10 @@ def fenced_when_paused_s(timing: Timing) -> float:
 
 
 def predict_power_off(timing: Timing) -> Prediction:
-    """Predict the reaction to the power loss of the node with the primary, phase by phase.
+    """Predict the phases of the failover after a power loss of the primary's node.
 
-    The phases follow one another; their names are those that the journals' anatomy measures. A device that fences the
-    node is taken to answer: it has power of its own.
+    The phases follow one another, and are named like those measured from the journals. A fencing device is assumed to
+    answer, since it has its own power.
     """
     *before, write = _list_failover_phases(timing, device=timing.fencing.device)
     if timing.waits_for_tcp:
@@ -124,9 +124,10 @@ def predict_lost_standby_s(timing: Timing) -> float:
 
 
 def _list_failover_phases(timing: Timing, *, device: bool, silent: bool = True) -> tuple[Phase, ...]:
-    """Return the phases of a node's loss; with ``device``, a fencing device powers the node off.
+    """Return the phases of a failover after a node's loss; with ``device``, a fencing device powers the node off.
 
-    Only a node that is ``silent`` is fenced by its commits; a member of the cluster needs the next level.
+    ``silent``: the node has left Corosync's membership. Only then can the commit fence, which blocks the old
+    primary's commits, replace the wait for its power-off or reset. ``helpers.stock`` means plain PAF and Pacemaker.
     """
     token = timing.token_ms / 1000
     consensus = timing.consensus_ms / 1000
@@ -178,7 +179,7 @@ def _predict_fencing(timing: Timing, *, device: bool) -> tuple[float, str]:
 
 
 def predict_fencing_request_s(timing: Timing) -> float:
-    """Return the seconds until the coordinating node requests a fencing."""
+    """Return the seconds until Pacemaker's DC requests a fencing; with ``stock``, no daemon ends its sleeps."""
     return SLEEPS_S if timing.helpers.stock else REQUEST_S
 
 
@@ -196,7 +197,10 @@ def _predict_failover_without_device(timing: Timing) -> tuple[Phase, ...] | None
 
 
 def _predict_watchdog_reset(delay_s: float, rule: str, timing: Timing) -> tuple[Phase, ...]:
-    """Return the phases of a failover that begins when the node's watchdog resets it, ``delay_s`` after the fault."""
+    """Return the phases of a failover that begins when the node's watchdog resets it, ``delay_s`` after the fault.
+
+    ``rule`` explains that delay to the user.
+    """
     detected, *rest = _predict_failover(timing)
     return (replace(detected, seconds=delay_s + detected.seconds, rule=f"{rule}; then the {detected.rule}"), *rest)
 
@@ -217,7 +221,10 @@ def _predict_detection_by_monitor(timing: Timing) -> Phase:
 
 
 def _predict_crash(timing: Timing) -> tuple[Phase, ...]:
-    """Return the phases after a crash: postgres-watch restarts the server at once, PAF after the next monitor."""
+    """Return the phases after PostgreSQL has crashed; tuchanka's daemon postgres-watch restarts it at once.
+
+    Plain PAF (``helpers.stock``) does so only after the next monitor.
+    """
     if timing.helpers.stock:
         rule = "measured time to demote, stop, start and promote PostgreSQL"
         return (
@@ -233,9 +240,9 @@ def _predict_crash(timing: Timing) -> tuple[Phase, ...]:
 
 
 def _predict_hang(timing: Timing) -> tuple[Phase, ...]:
-    """Return the phases after PostgreSQL was suspended; postgres-watch kills and restarts it.
+    """Return the phases after PostgreSQL was suspended; tuchanka's daemon postgres-watch kills and restarts it.
 
-    With PAF, every action on the server waits for its timeout, until the stop has failed and the node is fenced.
+    With plain PAF (``helpers.stock``), each action times out, until the stop has failed and the node is fenced.
     """
     if timing.helpers.stock:
         monitors, notify = 2 * timing.monitor_timeout_s, timing.notify_timeout_s
@@ -253,7 +260,7 @@ def _predict_hang(timing: Timing) -> tuple[Phase, ...]:
 def _predict_move(timing: Timing) -> tuple[Phase, ...] | None:
     """Return the phases after the primary has become unable to write; Pacemaker moves it, and fences no node.
 
-    PAF's monitor does not test writes, so for stock PAF nothing is predicted.
+    The result is ``None`` for plain PAF (``helpers.stock``), whose monitor does not test writes.
     """
     if timing.helpers.stock:
         return None
@@ -274,7 +281,7 @@ def _predict_failed_stop(timing: Timing) -> tuple[Phase, ...]:
 def _predict_stuck_stop(timing: Timing) -> tuple[Phase, ...] | None:
     """Return the phases after the primary's storage has hung, so that neither a demotion nor a stop can end.
 
-    PAF's own monitor writes nothing, so for stock PAF nothing is predicted.
+    The result is ``None`` for plain PAF (``helpers.stock``), whose monitor writes nothing.
     """
     if timing.helpers.stock:
         return None
@@ -283,10 +290,10 @@ def _predict_stuck_stop(timing: Timing) -> tuple[Phase, ...] | None:
 
 
 def _predict_fencing_after_stop(timing: Timing, fails_s: float, rule: str) -> tuple[Phase, ...]:
-    """Return the phases of a fencing that follows a failed stop, ``fails_s`` after the monitor.
+    """Return the phases of a failover in which a stop fails ``fails_s`` after the monitor, and the node is fenced.
 
-    A device switches it off. Without one it stops its own sbd from feeding the watchdog, while the others already
-    wait out stonith-watchdog-timeout.
+    ``rule`` explains that time to the user. Without a fencing device, the node stops its own sbd from feeding the
+    watchdog, while the other nodes already wait out stonith-watchdog-timeout.
     """
     detected, decided, fenced, *rest = _list_failover_phases(timing, device=timing.fencing.device, silent=False)
     stop_failed_s = timing.monitor_primary_s / 2 + NOTICED_S + fails_s
@@ -322,7 +329,10 @@ def _predict_lost_controller(timing: Timing) -> tuple[Phase, ...]:
 
 
 def _predict_hung_controller(timing: Timing) -> tuple[Phase, ...]:
-    """Return the phases after the controller has hung: pacemaker-watch ends it, or else sbd resets the node."""
+    """Return the phases after pacemaker-controld has hung; tuchanka's daemon pacemaker-watch kills it.
+
+    Without that daemon (``helpers.stock``), sbd resets the node.
+    """
     if timing.helpers.stock:
         return _predict_reset_by_sbd(timing)
     detected, *rest = _predict_lost_controller(timing)
@@ -341,12 +351,18 @@ def _predict_reset_by_sbd(timing: Timing) -> tuple[Phase, ...]:
 
 
 def _predict_hung_pacemakerd(timing: Timing) -> tuple[Phase, ...]:
-    """Return the phases after pacemakerd has hung; there are none if pacemaker-watch restarts it."""
+    """Return the phases after pacemakerd has hung: none, since tuchanka's daemon pacemaker-watch restarts it.
+
+    Without that daemon (``helpers.stock``), sbd resets the node.
+    """
     return _predict_reset_by_sbd(timing) if timing.helpers.stock else _predict_no_outage(timing)
 
 
 def _predict_killed_pacemakerd(timing: Timing) -> tuple[Phase, ...]:
-    """Return the phases after pacemakerd was killed; there are none if sbd accepts its restart in time."""
+    """Return the phases after pacemakerd was killed; there are none if sbd accepts its restart in time.
+
+    It always does with tuchanka's shorter restart delay, which plain Pacemaker (``helpers.stock``) lacks.
+    """
     if not timing.helpers.stock or timing.watchdog_s >= SYSTEMD_S + SBD_BELIEVES * SBD_LOOP_S:
         return _predict_no_outage(timing)
     rule = f"SBD_WATCHDOG_TIMEOUT {timing.watchdog_s} s, which expires before sbd accepts the restarted pacemakerd"
@@ -379,7 +395,7 @@ PHASES: Mapping[Reaction, Callable[[Timing], tuple[Phase, ...] | None]] = {
 
 
 def predict(timing: Timing, reaction: Reaction) -> Prediction | None:
-    """Predict the reaction to a fault of the primary's node; ``None`` where nothing can be said."""
+    """Predict the phases and duration of Pacemaker's ``reaction`` to a primary's fault; ``None`` if unknown."""
     unfenced = not timing.fencing.levels and reaction not in {"failover", "crash", "unnoticed"}
     phases = None if unfenced else PHASES[reaction](timing)
     return None if phases is None else Prediction(reaction, phases)

@@ -31,10 +31,11 @@ RETRANSMISSION_MS = 205
 
 
 def longest_heartbeat_ms(timing: Timing) -> int:
-    """Return the upper bound of the heartbeat, ``net_heartbeat_interval_max``.
+    """Return the upper bound of corosync-qdevice's heartbeat interval, ``net_heartbeat_interval_max``.
 
-    The witness has to give up a lost node before half of the others' ``sync_timeout`` has passed. Without
-    ``pacemaker-watch`` a frozen Corosync is not killed, and its quorum device stays in touch for one more heartbeat.
+    corosync-qnetd has to give up a lost node before half of the others' ``sync_timeout`` has passed. Without
+    tuchanka's watch daemon (``helpers.stock``), a frozen Corosync is not killed, and its quorum device stays in touch
+    for one more heartbeat. ``stock_qdevice``: the daemon runs with its default options.
     """
     if timing.stock_qdevice:
         return STOCK_HEARTBEAT_MOST_MS
@@ -58,12 +59,12 @@ def connect_timeout_ms(timing: Timing) -> int:
 
 
 def dead_peer_ms(timing: Timing) -> float:
-    """Return how long after a node's last message the witness disconnects the node."""
+    """Return how long after a node's last message corosync-qnetd disconnects it; ``stock_qdevice``: by default."""
     return (STOCK_COEFFICIENT if timing.stock_qdevice else COEFFICIENT) * heartbeat_ms(timing)
 
 
 def mean_vote_delay_ms(timing: Timing) -> float:
-    """Return how long the remaining nodes wait for the vote after they have formed a new membership, on average.
+    """Return the mean wait of the surviving nodes for the quorum device's vote, after their new membership.
 
     The lost node's last message was sent at any time in the heartbeat before the fault.
     """

@@ -32,7 +32,7 @@ def monitors_differ(timing: Timing) -> RuleResult:
 
 
 def first_aid_fits_in_the_monitor(timing: Timing) -> RuleResult:
-    """The monitor's timeout >= 2 x hang_timeout + 5 s.
+    """Check that the monitor's timeout >= 2 x hang_timeout + 5 s, which leaves time to restart a hung server.
 
     The monitor must be able to detect a hung server, kill and restart it, and run its own checks. hang_timeout counts
     twice, because the monitor starts again if the server hangs during those checks.
@@ -51,7 +51,7 @@ def first_aid_fits_in_the_monitor(timing: Timing) -> RuleResult:
 
 
 def storage_fits_in_the_monitor(timing: Timing) -> RuleResult:
-    """The monitor's time limit >= storage_timeout + hang_timeout + 5 s.
+    """Check that the time limit of the resource agent's monitor >= storage_timeout + hang_timeout + 5 s.
 
     The monitor checks the storage first, and then the server.
     Source: the resource agent (``first_aid.pl``).
@@ -85,11 +85,10 @@ def demote_includes_a_stop(timing: Timing) -> RuleResult:
 
 
 def frozen_postgres_is_stopped(timing: Timing) -> RuleResult:
-    """The stop timeout <= 60 s, as PAF recommends.
+    """Check that the stop timeout <= 60 s, as PAF recommends.
 
-    If first aid cannot kill the server (hung storage), the node is fenced only after the monitor and the stop have
-    both timed out.
-    Source: PAF's quick start; measured.
+    If the resource agent cannot kill a hung server (hung storage), the node is fenced only after the monitor and the
+    stop have both timed out. Source: PAF's quick start; measured.
     """
     return RuleResult(
         name="frozen PostgreSQL is stopped",
@@ -178,17 +177,16 @@ SUSE_MARGIN_MS = 5000
 
 
 def rules(timing: Timing) -> tuple[RuleResult, ...]:
-    """Apply every rule that concerns the cluster, always in the same order.
-
-    The SUSE formula is asked only of the profile that promises it, the quorum device's rules only where there is one,
-    the watchdog's only where it is counted on, those of levels only where there are two, first aid's only where
-    it is on, and the archive's and a pair's only where there is one.
-    """
+    """Check the timeouts against each rule that applies to the cluster; return the results, always in one order."""
     return tuple(rule(timing) for rule in asked(timing))
 
 
 def asked(timing: Timing) -> tuple[Callable[[Timing], RuleResult], ...]:
-    """Return the rule functions that apply to a cluster with this quorum device, fencing and replication."""
+    """Return the functions that check the timing rules which apply to this cluster.
+
+    Rules about a feature that it lacks are left out, as are those about tuchanka's resource agent under plain PAF
+    (``helpers.stock``). SUSE's rules apply only to the profile ``cautious``.
+    """
     without = () if timing.quorum_device else QUORUM_DEVICE_RULES
     without = without if timing.fencing.watchdog else (*without, *WATCHDOG_RULES)
     without = without if timing.fencing.device and timing.fencing.watchdog else (*without, *LEVEL_RULES)
@@ -211,10 +209,10 @@ def least_fencing_ms(timing: Timing) -> int:
 
 
 def frozen_lives_ms(timing: Timing) -> int:
-    """Return how long a node with a frozen corosync lives at most, in milliseconds after the fault.
+    """Return the longest time, in milliseconds, from a freeze of Corosync until the watchdog resets the node.
 
-    ``pacemaker-watch`` kills corosync, and sbd, which loses its connection, stops feeding the watchdog at once.
-    Without it sbd's servant has to fall silent first.
+    tuchanka's daemon ``pacemaker-watch`` kills Corosync, and sbd, which loses its connection, stops feeding the
+    watchdog at once. Without that daemon (``helpers.stock``), sbd's servant has to fall silent first.
     """
     if not timing.helpers.stock:
         return round((timing.watch_patience_s + WATCH_LATE_S) * 1000) + timing.reset_ms
@@ -238,12 +236,12 @@ def consensus_over_token(timing: Timing) -> RuleResult:
 
 
 def quorum_device_decides_in_time(timing: Timing) -> RuleResult:
-    """2 x heartbeat < token + consensus + sync_timeout; in an adopted cluster, 1.5 x heartbeat < sync_timeout.
+    """Check that 2 x heartbeat < token + consensus + sync_timeout (adopted: 1.5 x heartbeat < sync_timeout).
 
     corosync-qnetd declares a silent node dead after that number of heartbeats, and Corosync must wait for the
-    resulting vote. Without ``pacemaker-watch``, half of the quorum device's timeout is added, because
-    corosync-qdevice can outlive a frozen Corosync by that time.
-    Source: corosync-qdevice(8); dpd_interval_coefficient in corosync-qnetd(8).
+    resulting vote. Without tuchanka's daemon that kills a frozen Corosync (``helpers.stock``), half of the quorum
+    device's timeout is added, because corosync-qdevice can outlive Corosync by that time. Source:
+    corosync-qdevice(8); dpd_interval_coefficient in corosync-qnetd(8).
     """
     heartbeat, silent = qdevice.heartbeat_ms(timing), qdevice.dead_peer_ms(timing)
     left, right, before = f"{silent / heartbeat:g} x heartbeat {heartbeat:g} ms", "sync_timeout", 0
@@ -281,11 +279,11 @@ def stale_vote_expires_in_time(timing: Timing) -> RuleResult:
 
 
 def one_way_link_goes_down_in_time(timing: Timing) -> RuleResult:
-    """The token's hold + the time until knet declares a link down < token + consensus.
+    """Check that Corosync's token hold time + the time until knet declares a link down < token + consensus.
 
     Otherwise, after a cut in one direction, a node hears its peer form a membership, and forms two memberships in a
-    row. That node's keeper then cannot go on alone.
-    Source: Corosync's totemsrp.c, memb_join_process; measured.
+    row. That node of a synchronous pair then may not commit alone. Source: Corosync's totemsrp.c, memb_join_process;
+    measured.
     """
     lifetime, lost = one_way.compute_link_lifetime_ms(timing), timing.token_ms + timing.consensus_ms
     return RuleResult(
@@ -299,7 +297,7 @@ def one_way_link_goes_down_in_time(timing: Timing) -> RuleResult:
 
 
 def vote_outlasts_a_one_way_cut(timing: Timing) -> RuleResult:
-    """sync_timeout >= the time between the two nodes' memberships + 1 s.
+    """Check that the quorum device's sync_timeout >= the time between the two nodes' new memberships + 1 s.
 
     After a cut in one direction, that time is one token, or several tokens if the link stays up for more than two
     tokens. The witness waits for the later node, and both nodes can be reset if the earlier node gives up first.

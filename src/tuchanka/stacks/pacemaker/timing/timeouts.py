@@ -147,7 +147,7 @@ class Timing:
 
     @property
     def standby_patience_s(self) -> float:
-        """How long a pair's commits wait for a standby that is connected: as long as for a silent node."""
+        """The seconds that a two-node synchronous instance waits for a stalled standby, as for a silent node."""
         return max((self.token_ms + self.consensus_ms) / 1000, LEAST_STANDBY_PATIENCE_S)
 
     @property
@@ -171,14 +171,18 @@ class Timing:
 
     @property
     def counts_at_once(self) -> bool:
-        """Whether the wait for the watchdog begins when the fencing device is called, not when it has failed."""
+        """Whether the wait for the watchdog begins when the fencing device is called, not when it has failed.
+
+        That needs both fencing levels, and tuchanka's wrapper of the fence agent, which ``stock`` setups lack.
+        """
         is_wrapped = not (self.helpers.stock or self.stock_fence_agents)
         return is_wrapped and self.fencing.device and self.fencing.watchdog
 
     def longest_s(self, action: Literal["promote", "demote", "monitor"]) -> int:
-        """Return the action's timeout in the CIB; it is longer with the helpers, which end a hung action themselves.
+        """Return the action's timeout in the CIB, in seconds; it is shorter with plain PAF (``helpers.stock``).
 
-        A monitor that is late on a busy machine would have a working server recovered.
+        tuchanka's resource agent ends a hung action itself, and gets more time, because a monitor that is late on a
+        busy machine would have a working server recovered.
         """
         plain = {
             "promote": self.promote_timeout_s,
@@ -199,12 +203,12 @@ class Timing:
 
     @property
     def is_short_steady(self) -> bool:
-        """Whether the profile is ``steady``, and ``token_ms`` is not above that profile's default."""
+        """Whether the timing profile is ``steady``, with a Corosync token timeout no longer than its default."""
         return self.profile == STEADY.profile and self.token_ms <= STEADY.token_ms
 
     @property
     def token_hold_ms(self) -> int:
-        """How long an idle ring holds the token; the token's timeout can therefore begin that long before a fault.
+        """How long Corosync's idle ring holds the token; the token's timeout can begin that long before a fault.
 
         A short hold gives a pair's link the time to come back after a cut. Source of the default: totemconfig.c.
         """
@@ -234,16 +238,16 @@ class Timing:
 
     @property
     def watch_patience_s(self) -> float:
-        """How long ``pacemaker-watch`` lets a daemon hang.
+        """The seconds for which tuchanka's ``pacemaker-watch`` lets a cluster daemon hang before killing it.
 
-        sbd needs up to three of its loops to believe in a daemon that was started again, and they have to end before
-        the watchdog fires.
+        sbd needs up to three of its loops to accept a restarted daemon, and they have to end before the watchdog
+        fires.
         """
         return self.watchdog_s / 6
 
     @property
     def stopped_patience_s(self) -> float:
-        """How long ``postgres-watch`` lets a postmaster be stopped: a debugger needs less for a stack trace."""
+        """The seconds after which a suspended postmaster is killed; a debugger needs less for a stack trace."""
         return self.hang_timeout_s / 6
 
 
