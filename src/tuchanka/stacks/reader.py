@@ -20,22 +20,22 @@ class Reader(Protocol):
     LOCAL: Sequence[str]
 
     def read_files(self, files: Mapping[str, str]) -> list[Host]:
-        """Return hosts with the first sections, made from file name → text; none if no file is of this stack."""
+        """Turn configuration files (name → text) into hosts with probe output; none if no file is of this stack."""
 
     def first_sections(self) -> dict[str, str]:
-        """Return section → the shell command, of what shows whether a server has a cluster."""
+        """Return name → shell command, for the first round of probes, which find whether a server has a cluster."""
 
     def cluster_name(self, host: Host) -> str:
         """Return the name of the server's cluster; empty if it has none of this stack."""
 
     def more_sections(self, hosts: Sequence[Host]) -> dict[str, str]:
-        """Return what else the nodes have to show; it is asked until nothing new comes."""
+        """Return name → shell command to run next, given the hosts' output so far; called until no new one comes."""
 
     def account_of(self, hosts: Sequence[Host]) -> Account:
-        """Return the cluster in the words of a topology."""
+        """Return the cluster that the hosts' probe output shows, as topology keys with notes and risks."""
 
     def failover_rules(self, instance: Instance) -> Sequence[EventRule]:
-        """Return the lines of a journal that tell of a failover of the instance, with its names filled in."""
+        """Return the patterns of the journal lines that mark the steps of a failover of the instance."""
 
 
 def readers() -> dict[str, Reader]:

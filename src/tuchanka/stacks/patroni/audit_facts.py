@@ -29,12 +29,12 @@ def script(cluster: Cluster, node: str, moment: Moment) -> str:
 
 
 def read(cluster: Cluster, node: str, text: str, watchdog: str) -> NodeFacts:
-    """Parse the output of ``script`` into a node's audit facts; missing sections are left out."""
-    shown = read_sections(text)
-    keys = read_keys(shown.get("keys", ""))
+    """Parse a node's audit output ``text`` into facts on etcd, its daemons and its copies; ``watchdog`` is unused."""
+    sections = read_sections(text)
+    keys = read_keys(sections.get("keys", ""))
     return replace(
-        node_facts.read(cluster, shown),
-        quorum=_quorum(cluster, shown.get("etcds", "")),
+        node_facts.read(cluster, sections),
+        quorum=_quorum(cluster, sections.get("etcds", "")),
         fail_counts={},
         settings=None if keys is None else _settings(keys),
     )
@@ -50,9 +50,12 @@ def _quorum(cluster: Cluster, text: str) -> QuorumFacts | None:
 
 
 def _settings(keys: dict[str, str]) -> dict[str, str]:
-    """Return key → value of what a person could have changed: the configuration, a pause, a planned switchover.
+    """Return key → "key value" for those of etcd's ``keys`` that an administrator sets, not Patroni itself.
 
-    Of a switchover that is over Patroni leaves an empty plan.
+    These are the configuration, a pause and a planned switchover. A finished switchover leaves ``{}``, which is
+    skipped.
     """
-    own = ((key.removeprefix(NAMESPACE), value) for key, value in keys.items() if value != "{}")
-    return {key: f"{key} {value}" for key, value in own if key.split("/")[1:2] and key.split("/")[1] not in SETTLING}
+    relative = ((key.removeprefix(NAMESPACE), value) for key, value in keys.items() if value != "{}")
+    return {
+        key: f"{key} {value}" for key, value in relative if key.split("/")[1:2] and key.split("/")[1] not in SETTLING
+    }

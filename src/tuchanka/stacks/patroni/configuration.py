@@ -127,7 +127,7 @@ class PatroniConfiguration:
         """Do nothing: an etcd witness generates no keys of its own that would need replacing."""
 
     def needs(self, topology: Topology, cluster: Cluster, machine: str) -> Needs:
-        """Return the packages that a node or the witness needs, and a check that no other cluster uses it."""
+        """Return the packages and watchdog that a machine needs, and a script that detects another cluster on it."""
         packages = system_of(topology).packages.stacks["patroni"]
         if all(node.name != machine for node in cluster.nodes):
             return Needs(packages.witness, TAKEN)
@@ -157,7 +157,7 @@ class PatroniConfiguration:
                 yield OwnedPath(f"{instance.paths.config}/{name}", "a file that Patroni writes")
 
     async def admit(self, deployment: Deployment, cluster: Cluster, machine: str) -> None:
-        """Give a reinstalled machine replication trust and etcd's revocations; its start then rejoins etcd."""
+        """Install the replication certificates and etcd's revocation list for a reinstalled machine."""
         await replication_tls.admit(deployment, cluster, machine)
         await revocation.give_revocations(deployment, cluster, deployment.machine(machine))
 
@@ -167,7 +167,7 @@ class PatroniConfiguration:
         return render.secret_files(secrets.replication, secrets.services)
 
     async def is_witness_trusted(self, deployment: Deployment, cluster: Cluster) -> bool:
-        """Return true: etcd's certificates are among the deployment's secrets, which a plan compares."""
+        """Return true: an etcd witness makes no certificates of its own that the nodes could distrust."""
         return True
 
     def find_file_impact(self, cluster: Cluster, path: str) -> ChangeImpact | None:
@@ -200,7 +200,10 @@ class PatroniConfiguration:
         return next((usage for begin, usage in USAGES.items() if path.startswith(begin)), None)
 
     def find_key_impact(self, cluster: Cluster, key: str) -> ChangeImpact:
-        """Return what a change of a DCS key takes: a reload for a parameter; the servers report any restart."""
+        """Return the effect of changing ``key`` ("INSTANCE PATH") in the DCS: a parameter needs a reload.
+
+        If it needs a restart too, the servers report that afterwards.
+        """
         instance, _, path = key.partition(" ")
         return ChangeImpact("reload", instance) if path.startswith(PARAMETER) else ChangeImpact("nothing")
 
@@ -210,12 +213,17 @@ class PatroniConfiguration:
         return {**DEFAULTS, **listen, **render.dcs_parameters(instance), **dict.fromkeys(AT_WILL)}
 
     def order_parts(self, cluster: str, was: Topology, begun: Sequence[Topology], now: Topology) -> tuple[Part, ...]:
-        """Return the order of DCS and file changes that never shortens the watchdog's timeout on the way."""
+        """Return the order of DCS and file changes that never shortens the watchdog's timeout on the way.
+
+        The topology changes from ``was`` to ``now``; ``begun`` are the targets of unfinished changes.
+        """
         earlier = [version for topology in (was, *begun) for version in topology.clusters if version.name == cluster]
         return lease.order_parts(earlier, now.cluster(cluster))
 
     def list_start_files(self, earlier: Sequence[Cluster], now: Cluster) -> Collection[str]:
-        """Return the files that have the watchdog's mode, if that mode changes.
+        """Return the files whose change needs a restart instead of a reload, because the watchdog mode changes.
+
+        ``earlier`` are the cluster's previous definitions, and ``now`` the new one.
 
         A Patroni that has gone without a watchdog does not look for the device at a reload. With ``required`` it
         would demote the primary, and promote no standby. Source: ``Watchdog`` in patroni/watchdog/base.py.
@@ -288,6 +296,7 @@ def _activate_vip(names: InstanceNames) -> str:
 
 
 def _base(path: str) -> str:
+    """Return the path under which Patroni keeps the original of a configuration file: ``NAME.base.conf``."""
     return path.removesuffix(".conf") + ".base.conf"
 
 

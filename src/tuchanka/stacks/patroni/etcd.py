@@ -40,7 +40,7 @@ systemctl stop etcd-alone
 
 
 async def make_room(deployment: Deployment, cluster: Cluster, by: Node, note: Note) -> None:
-    """Drop old revisions, give free pages back, let the store grow where that isn't enough, and end the alarm.
+    """Compact and defragment a full etcd from the node ``by``, raise its quota if needed, and disarm its alarm.
 
     Raises:
         DeploymentError: it is full of another program's keys.
@@ -48,23 +48,26 @@ async def make_room(deployment: Deployment, cluster: Cluster, by: Node, note: No
     every = endpoints(deployment.topology, cluster)
     note("compacting and defragmenting etcd")
     await by.run(["sh", "-ec", AS_ETCD_CLIENT + COMPACT, "compact"], timeout=DEFRAG_S)
-    seen = await _status(by, every)
-    for endpoint, successor in in_turn(seen):
+    statuses = await _status(by, every)
+    for endpoint, successor in in_turn(statuses):
         # While a store is rewritten its member does not answer, so the leader hands over before.
         if successor:
             await by.run([*ETCDCTL, f"--endpoints={every}", "move-leader", successor])
         defrag = [*ETCDCTL, f"--endpoints={endpoint}", f"--command-timeout={DEFRAG_S:.0f}s", "defrag"]
         await by.run(defrag, timeout=DEFRAG_S)
     used = max(status.size for status in read_statuses(json.dumps(await _status(by, every))).values())
-    here = {one["Endpoint"].rpartition(":")[0] for one in seen}
-    for one in members(deployment.topology, cluster):
-        if str(one.address) in here:
-            await _grow(deployment.machine(one.name), used)
+    answering = {member["Endpoint"].rpartition(":")[0] for member in statuses}
+    for member in members(deployment.topology, cluster):
+        if str(member.address) in answering:
+            await _grow(deployment.machine(member.name), used)
     await by.run([*ETCDCTL, "alarm", "disarm"])
 
 
 async def _grow(node: Node, used: int) -> None:
-    """Let a member's store become twice as large as what is in use, where it may not."""
+    """Raise a member's quota to twice the ``used`` bytes if it is lower, which restarts the member.
+
+    Raises ``DeploymentError`` if even the largest quota would be nearly full.
+    """
     quota = int((await node.run(["sh", "-c", QUOTA_OF])).stdout.strip() or QUOTA)
     wanted = min(MOST, max(QUOTA, 2 * used))
     if used > FILLING * wanted:
@@ -79,36 +82,39 @@ async def _grow(node: Node, used: int) -> None:
 
 
 async def _status(by: Node, every: str) -> list[dict[str, Any]]:
-    """Return what the members say that answer."""
+    """Return ``etcdctl endpoint status`` of the endpoints ``every``, run on ``by``; raise if no member answers."""
     asked = [*ETCDCTL, f"--endpoints={every}", "--write-out=json", "endpoint", "status"]
-    found: list[dict[str, Any]] = json.loads((await by.run(asked, check=False)).stdout or "[]")
-    if not found:
+    statuses: list[dict[str, Any]] = json.loads((await by.run(asked, check=False)).stdout or "[]")
+    if not statuses:
         raise DeploymentError("etcd does not answer", where=by.name, hint="run 'tuchanka status' for details")
-    return found
+    return statuses
 
 
 def in_turn(seen: Sequence[Mapping[str, Any]]) -> list[tuple[str, str]]:
-    """Return the endpoints, the leader's at last, with the member that leads meanwhile, if any can. Pure."""
-    by_id = {one["Status"]["header"]["member_id"]: one["Endpoint"] for one in seen}
-    leader = next((one["Status"].get("leader") for one in seen), None)
-    others = [known for known in by_id if known != leader]
-    turns = [(by_id[known], "") for known in others]
+    """Return (endpoint, successor) in the order of defragmentation, from etcd's member statuses ``seen``. Pure.
+
+    The leader is last. Its successor is the hexadecimal ID of a member to take the lead first; all others are empty.
+    """
+    by_id = {status["Status"]["header"]["member_id"]: status["Endpoint"] for status in seen}
+    leader = next((status["Status"].get("leader") for status in seen), None)
+    others = [member_id for member_id in by_id if member_id != leader]
+    turns = [(by_id[member_id], "") for member_id in others]
     return [*turns, *([(by_id[leader], f"{others[0]:x}" if others else "")] if leader in by_id else [])]
 
 
 async def go_on_alone(survivors: Sequence[Node]) -> Node:
-    """Make a cluster of the one member that has most of what is left, and return it; the others have to join anew.
+    """Force a new one-member etcd cluster from the survivor with the highest revision, and return that member.
 
-    Nothing else helps an etcd that has lost more than half of its members for good.
+    The others have to join anew. Nothing else helps an etcd that has lost more than half of its members for good.
     """
-    kept = [await _revision(one) for one in survivors] if len(survivors) > 1 else [0]
-    best = survivors[kept.index(max(kept))]
+    revisions = [await _revision(member) for member in survivors] if len(survivors) > 1 else [0]
+    best = survivors[revisions.index(max(revisions))]
     await best.run(["sh", "-ec", ALONE, "alone", ETCD_CONFIG, ETCD_DATA], timeout=2 * START_S)
     return best
 
 
 async def _revision(node: Node) -> int:
-    """Return how much a member has that is stopped for it."""
+    """Stop the node's etcd member, and return the revision of its store."""
     await node.run(["systemctl", "stop", "etcd"], timeout=START_S)
-    asked = ["etcdutl", "--write-out=json", "snapshot", "status", f"{ETCD_DATA}/member/snap/db"]
-    return int(json.loads((await node.run(asked)).stdout)["revision"])
+    command = ["etcdutl", "--write-out=json", "snapshot", "status", f"{ETCD_DATA}/member/snap/db"]
+    return int(json.loads((await node.run(command)).stdout)["revision"])

@@ -42,7 +42,10 @@ async def wait_for_members(deployment: Deployment, voters: Sequence[Member]) -> 
 
 
 async def take_authority(deployment: Deployment, cluster: Cluster) -> None:
-    """Restart etcd's clients, then each member, to load new CAs; etcd may refuse the clients' old certificates."""
+    """Restart etcd's clients, then each member in turn, so that they trust the CAs that are new in their files.
+
+    The clients go first, because etcd may refuse their old certificates.
+    """
     voters = members(deployment.topology, cluster)
     await wait_for_members(deployment, voters)
     for node in deployment.nodes(cluster):

@@ -45,7 +45,7 @@ class PatroniSwap:
     keeps_running: bool = False
 
     async def check(self) -> None:
-        """Start etcd if it takes no writes, and refuse a paused instance."""
+        """Before an archive recovery, start etcd unless all runs (``keeps_running``); refuse a paused instance."""
         deployment, cluster = self.deployment, self.cluster
         state = await observe(deployment, cluster)
         self.keeps_running = (
@@ -67,7 +67,7 @@ class PatroniSwap:
                 await _stop(self.deployment, self.cluster, self.cluster.instance(copy.instance), copy.node)
 
     async def promote(self, progress: Progress) -> None:
-        """Make the recovered copies primaries."""
+        """Promote the copies that were recovered from the archive, and give them the current roles and passwords."""
         for copy in self.refills:
             instance = self.cluster.instance(copy.instance)
             with progress.step("promote", copy.node) as note:
@@ -75,7 +75,7 @@ class PatroniSwap:
                 await adopt_restored_data(self.deployment, instance, copy.node)
 
     async def rebuild(self, progress: Progress) -> None:
-        """Start Patroni on the other nodes, where it rewinds or copies the data."""
+        """After an archive recovery, start Patroni on the other nodes, where it rewinds or copies the data."""
         deployment, cluster, nodes = self.deployment, self.cluster, set[str]()
         for copy in self.refills:
             instance = cluster.instance(copy.instance)
@@ -96,9 +96,10 @@ async def _free_tablespaces(node: Node, instance: Instance) -> None:
 
 
 async def _stop(deployment: Deployment, cluster: Cluster, instance: Instance, first: str) -> None:
-    """Stop the primary, or else ``first``, before the others, which get all its WAL, and outlast a failed recovery.
+    """Stop an instance everywhere: first its primary, or without one the node ``first``, then the other nodes.
 
-    No standby may take over meanwhile. A Patroni that is stopped would stop its server, so it is killed instead.
+    So the standbys get all WAL, and can serve if the archive recovery fails. To keep them from taking over, their
+    Patroni is killed first; an orderly stop of Patroni would stop their servers, too.
     """
     state = (await observe(deployment, cluster)).instance(instance.name)
     for copy in state.copies if state.primary else ():

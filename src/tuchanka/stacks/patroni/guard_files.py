@@ -18,7 +18,7 @@ RESTART_GUARDS = render_restart("patroni-guard", "/etc/patroni", "patroni@", "gu
 
 
 def render_guard_files(topology: Topology, cluster: Cluster, instance: Instance, node: str) -> dict[str, File]:
-    """Return path → file of the guard of one instance."""
+    """Return path → file of patroni-guard, the daemon that stops a primary whose node can't write or fork."""
     names = InstanceNames(instance)
     nearest_first = sorted(members(topology, cluster), key=lambda member: member.name != node)
     settings = GuardSettings(
@@ -45,5 +45,5 @@ def render_guard_files(topology: Topology, cluster: Cluster, instance: Instance,
 
 
 def is_guard_file(path: str) -> bool:
-    """Say whether ``render_guard_files`` renders the path."""
+    """Say whether the path is the program, a unit or the settings of the daemon patroni-guard."""
     return path.startswith((f"{PROGRAM}/", f"{UNITS}/{UNIT}", DROP_IN)) or path.endswith(".guard")

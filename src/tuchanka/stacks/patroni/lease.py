@@ -22,7 +22,10 @@ TAKEN_S = 30.0
 
 
 def order_parts(earlier: Sequence[Cluster], now: Cluster) -> tuple[Part, ...]:
-    """Return the order that never shortens the watchdog's timeout on the way. Pure.
+    """Return the order for changing the DCS ("shared") and the files, from the ``earlier`` clusters to ``now``. Pure.
+
+    The watchdog's timeout, ``ttl - safety_margin``, must never shrink on the way, so a margin grows after the
+    ``ttl``.
 
     Raises:
         DeploymentError: an unfinished change leaves open whether the margin grows or shrinks.
@@ -36,7 +39,10 @@ def order_parts(earlier: Sequence[Cluster], now: Cluster) -> tuple[Part, ...]:
 
 
 async def wait_for_lease(deployment: Deployment, cluster: Cluster, instance: Instance) -> None:
-    """Wait until each running Patroni of the instance has the topology's ``ttl``, where a margin depends on it."""
+    """Wait until each running Patroni of the instance has loaded the topology's ``ttl`` from the DCS.
+
+    It waits only if the watchdogs fire late (``reset_factor`` > 1), since ``safety_margin`` then depends on ``ttl``.
+    """
     settings = settings_of(cluster)
     show = ["sh", "-c", '! pgrep -x patroni > /dev/null || cat "$0"', f"{instance.paths.data}/{CACHE}"]
 

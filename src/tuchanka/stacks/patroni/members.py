@@ -47,7 +47,7 @@ lead=$(etcdctl --endpoints="$1" endpoint status | awk -F ', ' '{ print $5 }')
 
 
 def refusal(was: Cluster, now: Cluster) -> tuple[str, str] | None:
-    """Return ``None``, refusing no membership change: the lint ensures three etcd members before and after."""
+    """Return no (reason, hint) against changing the nodes from ``was`` to ``now``: the lint ensures etcd's quorum."""
     return None
 
 
@@ -67,9 +67,10 @@ async def release(deployment: Deployment, instance: Instance, node: str) -> None
 
 
 async def regroup(deployment: Deployment, cluster: Cluster, coming: Sequence[str], going: Sequence[str]) -> None:
-    """Make etcd's members those of the topology. Safe to repeat; Patroni starts when the cluster is brought up.
+    """Add and remove etcd members until they are those of the topology; ``coming`` and ``going`` are unused.
 
-    etcd takes no new member while one is dead, so such a one goes first; all others go last.
+    etcd takes no new member while one is dead, so dead members are removed first, and the others last. Safe to
+    repeat. Patroni is not started.
     """
     await together(*map(make_ready, deployment.machines_of((cluster,))))
     wanted = {
@@ -98,7 +99,7 @@ async def regroup(deployment: Deployment, cluster: Cluster, coming: Sequence[str
 
 
 async def _known(deployment: Deployment, cluster: Cluster) -> tuple[Node, dict[str, str]]:
-    """Return a member that stays and has a quorum, and address → id of all members that etcd has."""
+    """Wait for a healthy etcd member of the topology; return its machine, and address → ID of all members."""
 
     async def ask() -> tuple[Node, dict[str, str]] | None:
         for machine in (deployment.machine(member.name) for member in members(deployment.topology, cluster)):
@@ -120,12 +121,13 @@ def read_members(listed: str) -> dict[str, str]:
 
 
 async def _is_healthy(by: Node, address: str) -> bool:
-    asked = [*ETCDCTL, f"--endpoints={address}:{CLIENT_PORT}", "endpoint", "health"]
-    return not (await by.run(asked, check=False)).status
+    """Say whether the etcd member at ``address`` passes ``etcdctl endpoint health``, run on the node ``by``."""
+    command = [*ETCDCTL, f"--endpoints={address}:{CLIENT_PORT}", "endpoint", "health"]
+    return not (await by.run(command, check=False)).status
 
 
 async def _is_dead(by: Node, address: str) -> bool:
-    """Say whether the etcd member stays unhealthy for ``DEAD_S``; load or an election only delays its answer."""
+    """Say whether the etcd member at ``address``, asked from ``by``, stays unhealthy for longer than an election."""
     try:
         await wait_until(partial(_is_healthy, by, address), deadline_s=DEAD_S, interval_s=1, what="etcd's answer")
     except DeadlineExceeded:
@@ -134,6 +136,7 @@ async def _is_dead(by: Node, address: str) -> bool:
 
 
 async def _remove(by: Node, member: str) -> None:
+    """Remove the etcd member with the ID ``member``, by running etcdctl on the node ``by``."""
     await operate.change_members(by, [*ETCDCTL, "member", "remove", member], "etcdctl member remove")
 
 
@@ -153,7 +156,10 @@ async def dismiss(cluster: Cluster, node: Node) -> None:
 async def move_vote(
     deployment: Deployment, cluster: Cluster, witness: Node, write_voters: Callable[[], Awaitable[None]]
 ) -> None:
-    """Add the topology's witness to etcd, and remove the former witness, whose ID etcd never admits again."""
+    """Add the topology's witness to etcd, and remove the former witness, whose ID etcd never admits again.
+
+    ``write_voters`` writes the members' new configuration files.
+    """
     await write_voters()
     await regroup(deployment, cluster, (), ())
     await witness.run(["sync", "--file-system", "/etc"])

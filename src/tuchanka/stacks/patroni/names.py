@@ -44,16 +44,17 @@ class InstanceNames:
 
     @property
     def _found(self) -> FoundInstance:
+        """The names and paths discovered in an adopted cluster; all empty for an instance that tuchanka deployed."""
         return self.instance.found or FoundInstance()
 
     @property
     def scope(self) -> str:
-        """Its name in etcd and of its units."""
+        """Patroni's ``scope``: the instance's name in etcd, and in the names of its systemd units."""
         return self._found.resource or f"{self.instance.postgresql}-{self.instance.name}"
 
     @property
     def config(self) -> str:
-        """Patroni's configuration."""
+        """The path of the instance's patroni.yml."""
         return self._found.patroni_config or f"/etc/patroni/{self.scope}.yml"
 
     @property
@@ -73,7 +74,7 @@ class InstanceNames:
 
     @property
     def vip_units(self) -> tuple[str, ...]:
-        """That unit, if the instance has a VIP."""
+        """The systemd unit of vip-manager; empty if the instance has no VIP."""
         return (self.vip_manager,) if self.instance.has_vip else ()
 
     @property
@@ -93,7 +94,7 @@ class InstanceNames:
 
     @property
     def own_files(self) -> str:
-        """The script that keeps the node's own files in a rewind or a copy."""
+        """The path of the script that preserves node-local files in PGDATA over a rewind or base backup."""
         return f"/etc/patroni/{self.scope}.own-files"
 
     @property
@@ -103,17 +104,17 @@ class InstanceNames:
 
     @property
     def http_relay(self) -> str:
-        """The unit of that relay."""
+        """The systemd unit of the relay that accepts plain HTTP for Patroni's REST API."""
         return f"patroni-http@{self.scope}.service"
 
     @property
     def guard(self) -> str:
-        """The unit of patroni-guard."""
+        """The systemd unit of patroni-guard, which stops a primary whose node can't write or fork."""
         return f"patroni-guard@{self.scope}.service"
 
     @property
     def guard_config(self) -> str:
-        """The settings of patroni-guard."""
+        """The path of the settings of patroni-guard, which stops a primary whose node can't write or fork."""
         return f"/etc/patroni/{self.scope}.guard"
 
     @property
@@ -136,25 +137,27 @@ class HasWitness(Protocol):
 
 
 def members(topology: HasWitness, cluster: Cluster) -> tuple[Member, ...]:
-    """Return the machines that are in the cluster's etcd: an odd number, spread over the sites.
+    """Return the nodes and witness that run the cluster's etcd members: an odd number, spread over the sites.
 
-    All of them, if they are odd; of an even number the last one of the site that has the most stays outside.
+    While there are too many, or an even number, the last node of the site with the most members is left out.
     """
-    found: list[Member] = [*cluster.nodes]
+    chosen: list[Member] = [*cluster.nodes]
     if cluster.witness and topology.witness is not None:
-        found.append(topology.witness)
-    while len(found) > MOST_MEMBERS or (len(found) % 2 == 0 and len(found) > 1):
-        at = Counter(one.site for one in found)
-        fullest = max(at.values())
+        chosen.append(topology.witness)
+    while len(chosen) > MOST_MEMBERS or (len(chosen) % 2 == 0 and len(chosen) > 1):
+        per_site = Counter(member.site for member in chosen)
+        fullest = max(per_site.values())
         position = max(
-            number for number, one in zip(count(), found) if at[one.site] == fullest and one in cluster.nodes
+            number
+            for number, member in zip(count(), chosen)
+            if per_site[member.site] == fullest and member in cluster.nodes
         )
-        del found[position]
-    return tuple(found)
+        del chosen[position]
+    return tuple(chosen)
 
 
 def voters(topology: HasWitness, cluster: Cluster) -> dict[str, str]:
-    """Return name → endpoint without its port, of each member of etcd that is known."""
+    """Return machine name → address of each known etcd member; in an adopted cluster, its URL without the port."""
     if cluster.found is None:
         return {member.name: str(member.address) for member in members(topology, cluster)}
     nodes = {str(node.address): node.name for node in cluster.nodes} | cluster.node_names
@@ -166,32 +169,36 @@ def endpoints(topology: Topology, cluster: Cluster) -> str:
     """Return the addresses of the cluster's etcd as etcdctl takes them."""
     if cluster.found:
         return ",".join(cluster.found.etcd)
-    return ",".join(f"{one.address}:{CLIENT_PORT}" for one in members(topology, cluster))
+    return ",".join(f"{member.address}:{CLIENT_PORT}" for member in members(topology, cluster))
 
 
 def peers(voters: Iterable[Member], scheme: str = "https") -> str:
-    """Return the members as each of them has to know them when they begin together."""
-    return ",".join(f"{one.name}={scheme}://{one.address}:{PEER_PORT}" for one in voters)
+    """Return the value of ``ETCD_INITIAL_CLUSTER`` for these etcd members."""
+    return ",".join(f"{voter.name}={scheme}://{voter.address}:{PEER_PORT}" for voter in voters)
 
 
 def instances_on(cluster: Cluster, node: str) -> tuple[Instance, ...]:
-    """Return the instances that the node keeps."""
+    """Return the instances that have a copy on the node."""
     return tuple(instance for instance in cluster.instances if node in instance.nodes)
 
 
 def patroni_clusters(topology: Topology) -> tuple[Cluster, ...]:
-    """Return the clusters that Patroni keeps."""
+    """Return the clusters that Patroni manages."""
     return tuple(cluster for cluster in topology.clusters if cluster.stack == "patroni")
 
 
 def units(topology: Topology, machine: str) -> tuple[str, ...]:
-    """Return the units of a machine, in the order in which they start."""
+    """Return a machine's systemd units for etcd, Patroni and vip-manager, in the order in which they start."""
     for cluster in patroni_clusters(topology):
-        if own := [instance.found for instance in instances_on(cluster, machine) if instance.found]:
-            return tuple(unit for instance in own for unit in instance.units)
-        etcd = (ETCD,) if any(one.name == machine for one in members(topology, cluster)) else ()
+        if adopted := [instance.found for instance in instances_on(cluster, machine) if instance.found]:
+            return tuple(unit for instance in adopted for unit in instance.units)
+        etcd = (ETCD,) if any(entry.name == machine for entry in members(topology, cluster)) else ()
         names = [InstanceNames(instance) for instance in instances_on(cluster, machine)]
-        found = (*etcd, *(one.patroni for one in names), *(unit for one in names for unit in one.vip_units))
-        if found:
-            return found
+        machine_units = (
+            *etcd,
+            *(entry.patroni for entry in names),
+            *(unit for entry in names for unit in entry.vip_units),
+        )
+        if machine_units:
+            return machine_units
     return ()

@@ -125,7 +125,10 @@ async def observe(deployment: Deployment, cluster: Cluster, *, thorough: bool = 
 async def _ask(
     deployment: Deployment, cluster: Cluster, machine: Node, stretch: int, *, thorough: bool
 ) -> NodeReport:
-    """Return a node's report, which says only "off" or "silent" if so; ``stretch`` multiplies the timeouts."""
+    """Probe a node, and return its report, which may only say that it is off or does not answer.
+
+    ``stretch`` multiplies the timeouts; ``thorough`` also checks whether its copies could take over.
+    """
     try:
         power = await machine.power_state() if isinstance(machine, Power) else "on"
         if power == "off":
@@ -213,11 +216,12 @@ async def enable(node: Node, names: Iterable[str]) -> None:
 
 
 def _without_etcd(deployment: Deployment, name: str) -> list[str]:
+    """Return the Patroni and vip-manager units of the machine ``name``."""
     return [unit for unit in units(deployment.topology, name) if unit != ETCD]
 
 
 async def replace_member(deployment: Deployment, cluster: Cluster, by: Node, node: Node) -> None:
-    """Make a node whose etcd has no data, or none that is of use, a new member in place of the one that it was.
+    """Delete the data of the node's etcd member, and add it to etcd as a new member, through the member ``by``.
 
     Source: etcd, "Runtime reconfiguration": replace a failed machine.
     """
@@ -260,7 +264,8 @@ async def _begin_together(deployment: Deployment, cluster: Cluster, node: Node) 
 async def _with_data(deployment: Deployment, cluster: Cluster, voters: Sequence[Node]) -> list[Node]:
     """Return the etcd members that have data, after resetting the bootstrap settings of all ``voters``.
 
-    The witness's is emptied where no node has any: they were made anew, or went back to before the first start.
+    If no node has data, because all were recreated or rolled back, the witness's data is deleted too, and none is
+    returned.
     """
     node_names = {node.name for node in cluster.nodes}
     with_data = [member for member, has in zip(voters, await together(*map(_has_data, voters)), strict=True) if has]
@@ -317,7 +322,9 @@ async def stop_copies(node: Node, chosen: Sequence[Instance]) -> None:
     for instance in chosen:
         await _end_server(node, instance)
     # vip-manager leaves it where it is.
-    await node.run(["sh", "-ec", RELEASE, "release", *(str(vip.address) for one in chosen for vip in one.vips)])
+    await node.run(
+        ["sh", "-ec", RELEASE, "release", *(str(vip.address) for stopped in chosen for vip in stopped.vips)]
+    )
 
 
 async def _end_server(node: Node, instance: Instance) -> None:
@@ -327,6 +334,7 @@ async def _end_server(node: Node, instance: Instance) -> None:
 
 
 async def _disable(node: Node, names: Iterable[str]) -> None:
+    """Stop and disable these systemd units on the node."""
     await node.run(
         ["env", "SYSTEMCTL_SKIP_SYSV=1", "systemctl", "disable", "--quiet", "--now", *names], timeout=STOP_S
     )
@@ -378,9 +386,10 @@ async def _rejoin_etcd(deployment: Deployment, cluster: Cluster, node: Node, not
 
 
 async def repair(deployment: Deployment, cluster: Cluster, note: Note, node: str | None = None) -> PatroniState:
-    """Wait until the cluster is healthy, or only ``node`` is back, as long as any copy gets nearer to that.
+    """Return the state once the cluster, or only ``node``, is healthy; keep waiting while a standby makes progress.
 
-    What nothing else repairs is copied anew, once.
+    vip-manager is restarted where it wrongly holds a VIP. Standbys that only a new base backup can repair are
+    reinitialized, once; a further timeout raises ``DeadlineExceeded``.
     """
     before, copied = await observe(deployment, cluster), False
     await _give_up_addresses(deployment, cluster, before)
@@ -388,12 +397,12 @@ async def repair(deployment: Deployment, cluster: Cluster, note: Note, node: str
         try:
             return await wait_healthy(deployment, cluster, note=note, node=node)
         except DeadlineExceeded:
-            now = await observe(deployment, cluster, thorough=True)
-            if not nearer(before, now):
-                if copied or not await _copy_anew(deployment, cluster, now, note, node):
+            after = await observe(deployment, cluster, thorough=True)
+            if not nearer(before, after):
+                if copied or not await _copy_anew(deployment, cluster, after, note, node):
                     raise
                 copied = True
-            before = now
+            before = after
 
 
 async def _give_up_addresses(deployment: Deployment, cluster: Cluster, state: PatroniState) -> None:
@@ -421,10 +430,10 @@ def nearer(before: PatroniState, now: PatroniState) -> bool:
 
 
 def hopeless(state: PatroniState, node: str | None) -> list[tuple[str, str]]:
-    """Return the instances and nodes of the standbys, or that of ``node``, that only a new copy brings back. Pure.
+    """Return (instance, node) of each standby, on ``node`` if given, that only a new base backup can repair. Pure.
 
-    Their servers say what is wrong with the data, or that their primary has deleted the WAL that they need. A setting
-    that keeps one from starting is cured by no copy.
+    Its findings (``found``) show bad data, or WAL that the primary has deleted. A standby that a setting keeps from
+    starting is left out, since a base backup would not help.
     """
     return [
         (instance.name, copy.node)
@@ -453,25 +462,22 @@ async def _copy_anew(
 
 
 async def patronictl(by: Node, instance: Instance, command: str, *words: str, timeout: float = COMMAND_S) -> str:
-    """Run a command of patronictl about the instance on one of its nodes, and return what it wrote.
+    """Run ``patronictl COMMAND SCOPE WORDS`` for the instance on the node ``by``, and return its output.
 
-    It ends with 0 also where Patroni refuses, or fails, and says so.
-
-    Raises:
-        CommandFailed: it could not ask.
-        DeploymentError: Patroni refused; the message has its words.
+    patronictl exits with 0 even if Patroni refuses, so the output is checked: a refusal raises ``DeploymentError``
+    with Patroni's reason. Any other failure raises ``CommandFailed``.
     """
     names = InstanceNames(instance)
     shell = ["sh", "-c", PATRONICTL, "patronictl"]
     if instance.found:
         shell = ["bash", "-c", ADOPTED_PATRONICTL, "patronictl", names.patroni]
     argv = [*shell, names.config, command, names.scope, *words]
-    said = (await by.run(argv, user="postgres" if instance.found else None, timeout=timeout)).stdout
-    if refused := REFUSED.search(said):
+    output = (await by.run(argv, user="postgres" if instance.found else None, timeout=timeout)).stdout
+    if refused := REFUSED.search(output):
         what = f"Patroni refused the {command}: {refused[1]}"
         hint = f"run 'tuchanka logs {by.name}' to find the cause"
         raise DeploymentError(what, where=instance.name, hint=hint, code="patroni-refused")
-    return said
+    return output
 
 
 async def wait_healthy(
@@ -481,7 +487,7 @@ async def wait_healthy(
 
     def list_missing(state: PatroniState) -> Sequence[str]:
         lacks = [problem.text for problem in list_problems(state, cluster)] if node is None else missing(state, node)
-        work = [work for seen in state.nodes if node in {None, seen.name} for work in seen.work]
+        work = [work for observed in state.nodes if node in {None, observed.name} for work in observed.work]
         note(Measurement(work[0]) if work else lacks[0] if lacks else "")
         return lacks
 

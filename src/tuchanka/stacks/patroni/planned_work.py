@@ -34,7 +34,7 @@ UNKNOWN = "status unknown"
 
 
 def choose(state: PatroniState, instance: Instance, to: str | None) -> Switch:
-    """Return the switchover to the node ``to``, or to the best standby: synchronous, at home, the least behind. Pure.
+    """Plan a switchover to the node ``to``, or to the best standby: caught up, synchronous, preferred. Pure.
 
     Raises:
         UnknownName: ``to`` doesn't keep the instance.
@@ -44,8 +44,8 @@ def choose(state: PatroniState, instance: Instance, to: str | None) -> Switch:
         raise UnknownName("node with this instance", to, list(instance.nodes))
     if state.disagreement:
         raise SwitchoverRefused(state.disagreement, where=state.name, hint=CHECK_DCS, code="state-unknown")
-    seen = state.instance(instance.name)
-    source = seen.copy(seen.primary or "")
+    observed = state.instance(instance.name)
+    source = observed.copy(observed.primary or "")
     if source is None or source.lsn is None:
         what = (
             "etcd or a server answered too late"
@@ -55,7 +55,7 @@ def choose(state: PatroniState, instance: Instance, to: str | None) -> Switch:
         raise SwitchoverRefused(what, where=instance.name, hint="run 'tuchanka status' for details")
     if to == source.node:
         return Switch(instance.name, source.node, to, source.lsn)
-    others = [copy for copy in seen.copies if copy is not source and to in {None, copy.node}]
+    others = [copy for copy in observed.copies if copy is not source and to in {None, copy.node}]
     why = {
         copy.node: next(find_promotion_obstacles(state, instance.name, copy, planned=True), None) for copy in others
     }
@@ -102,7 +102,7 @@ async def catch_up(deployment: Deployment, cluster: Cluster, switch: Switch, not
 
 
 async def _checkpoint(deployment: Deployment, cluster: Cluster, switch: Switch) -> None:
-    """Write the primary's dirty buffers; the progress of Patroni's own checkpoint can't be told from a client's."""
+    """Run a checkpoint on the primary before a switchover, since the progress of Patroni's own can't be watched."""
     instance = cluster.instance(switch.instance)
     await checkpoint(deployment.machine(switch.source), instance.paths, instance.port)
 
@@ -114,11 +114,10 @@ async def _ask_patroni(deployment: Deployment, node: str, instance: Instance, co
 
 
 async def switch_over(deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
-    """Have Patroni move the primary, which first waits until the standby has everything; return when it has moved.
+    """Have Patroni carry out the switchover, with pooled clients paused, and wait until the target is promoted.
 
-    Raises:
-        DeploymentError: Patroni refused, with its words.
-        DeadlineExceeded: the new primary didn't come.
+    Patroni first waits until the standby has all WAL. Raises ``DeploymentError`` with Patroni's reason if it refuses,
+    and ``DeadlineExceeded`` if no promotion follows.
     """
     async with pause_clients(deployment, cluster.instance(switch.instance), switch.source):
         await _move_primary(deployment, cluster, switch, note)
@@ -160,6 +159,7 @@ async def wait_for_promotion(
 
 
 def _refuse_disagreement(state: PatroniState) -> None:
+    """Raise ``DeploymentError`` if the nodes' Patronis contradict each other about the cluster's state."""
     if state.disagreement:
         raise DeploymentError(state.disagreement, where=state.name, hint=CHECK_DCS, code="state-unknown")
 
@@ -216,17 +216,17 @@ async def set_maintenance(
     deployment: Deployment, cluster: Cluster, wanted: Literal["on", "off"], state: PatroniState, note: Note
 ) -> PatroniState:
     """Pause Patroni, or have it resume, for every instance of the cluster, and wait until all nodes know."""
-    by = {node.name for node in state.nodes if node.online and not (node.standby and cluster.found)}
+    online = {node.name for node in state.nodes if node.online and not (node.standby and cluster.found)}
     for instance in cluster.instances:
         if (instance.name in state.paused) != (wanted == "on"):
-            chosen = _select_running(instance, instance.nodes, by)[0]
+            chosen = _select_running(instance, instance.nodes, online)[0]
             await patronictl(deployment.machine(chosen), instance, "pause" if wanted == "on" else "resume", "--wait")
     if wanted == "off":
         return await wait_healthy(deployment, cluster, note=note)
 
     async def state_in_pause() -> PatroniState | None:
-        seen = await observe(deployment, cluster)
-        return seen if seen.maintenance and not seen.unaware else None
+        observed = await observe(deployment, cluster)
+        return observed if observed.maintenance and not observed.unaware else None
 
     return await wait_until(
         state_in_pause, deadline_s=MOVED_S, what=f"the maintenance of {cluster.name} on all its nodes"
@@ -237,9 +237,11 @@ async def start_anew(deployment: Deployment, cluster: Cluster) -> None:
     """Restart each Patroni that runs, so that it reads its passwords; the servers keep running."""
     state = await observe_until_known(lambda: observe(deployment, cluster), find_start_unknowns)
     for instance in cluster.instances:
-        on = (state.node(name) for name in instance.nodes)
+        states = (state.node(name) for name in instance.nodes)
         nodes = [
-            deployment.machine(node.name) for node in on if (node.online or node.stack_running) and not node.standby
+            deployment.machine(node.name)
+            for node in states
+            if (node.online or node.stack_running) and not node.standby
         ]
         await restart_patroni(deployment, cluster, instance, nodes, paused=instance.name in state.paused)
 
@@ -272,7 +274,7 @@ async def reinitialise(deployment: Deployment, cluster: Cluster, instance: Insta
 
 
 async def take_back(deployment: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
-    """End the standby of ``node``, or the pause; false if Patroni runs on no node."""
+    """End the unfinished ``work``: the standby mode of ``node``, or the pause; false if Patroni runs nowhere."""
     state = await observe(deployment, cluster)
     _refuse_disagreement(state)
     if not any(member.online for member in state.nodes):

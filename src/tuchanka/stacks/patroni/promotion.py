@@ -41,7 +41,7 @@ class Race:
 
     @property
     def paused(self) -> bool:
-        """Whether Patroni is configured to promote no standby."""
+        """Whether Patroni is paused (maintenance mode), and so does not fail over."""
         return is_on(self.config.get("pause"))
 
     @property
@@ -52,9 +52,10 @@ class Race:
         return tuple(filter(None, str(self.sync.get("sync_standby") or "").split(",")))
 
     def judge_pair(self, leader: str | None) -> PairState | None:
-        """Return the state of a synchronous pair with fallback; ``None`` for other instances, or if it is unknown.
+        """Return whether a two-node synchronous instance is in sync, commits alone, or waits for its last primary.
 
-        Patroni does not record which node once ran alone, so either node may have commits that the other lacks.
+        ``leader`` holds the leader lock. The result is ``None`` for other instances, or if the state is unknown.
+        Patroni does not record which node once ran alone, so either may have commits that the other lacks (``sole``).
         """
         instance, last = self.names.instance, str(self.sync.get("leader") or "")
         if not instance.is_pair or not last:
@@ -95,9 +96,9 @@ class Race:
         return barring(self.members.get(node, {}).get("tags", {}))
 
     def _is_meant(self, node: str) -> bool:
-        """Say whether the topology has it that the node is never promoted."""
-        found = self.names.instance.found
-        return found is not None and node in found.never_promoted
+        """Say whether the topology of an adopted cluster lists the node as intentionally never promoted."""
+        discovered = self.names.instance.found
+        return discovered is not None and node in discovered.never_promoted
 
     def passes_over(self, node: str) -> Finding | None:
         """Return why Patroni would, by design, promote another standby than ``node``; else ``None``."""
@@ -111,7 +112,7 @@ class Race:
         return Finding("score", f"isn't synchronous: Patroni promotes {others}", f"switch over to {others}")
 
     def dropped(self, slots: Iterable[Mapping[str, Any]]) -> Iterator[Finding]:
-        """Yield the slots of a primary that Patroni would drop when the server restarts, or has another role."""
+        """Yield a finding for each of the primary's ``slots`` that Patroni would drop at a restart or role change."""
         if not self.config.get("postgresql", {}).get("use_slots", True):
             return
         members = (self.members.get(node, {}).get("name", node) for node in self.names.instance.nodes)
@@ -127,6 +128,7 @@ class Race:
                 )
 
     def _ignores(self, name: str, kind: str) -> bool:
+        """Say whether Patroni's ``ignore_slots`` matches the replication slot with this name and type."""
         rules: Iterable[Value] = self.config.get("ignore_slots") or ()
         return any(rule.get("name", name) == name and rule.get("type", kind) == kind for rule in rules)
 

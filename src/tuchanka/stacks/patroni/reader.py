@@ -50,7 +50,7 @@ def first_sections() -> dict[str, str]:
 
 
 def read_files(files: Mapping[str, str]) -> list[Host]:
-    """Return the hosts that copies of patroni.yml stand for."""
+    """Turn copies of patroni.yml (name → text) into hosts, as if their running Patronis had been probed."""
     from tuchanka.stacks.patroni.adopt import files as of_files  # noqa: PLC0415 - only this needs YAML
 
     return of_files.read_files(files)
@@ -63,6 +63,7 @@ def _patronis(host: Host) -> dict[str, Table]:
 
 
 def _scopes(hosts: Sequence[Host]) -> dict[str, Table]:
+    """Return scope → Patroni's configuration, from the first of the surveyed hosts that runs that scope."""
     return {scope: patroni for host in reversed(hosts) for scope, patroni in _patronis(host).items()}
 
 
@@ -133,20 +134,20 @@ def account_of(hosts: Sequence[Host]) -> Account:
         if (other_settings := read_settings(other, _view(hosts, other["scope"]))) != settings:
             account.notes.append(f"{other['scope']} has settings of its own: {json.dumps(other_settings)}")
     etcd = judging.judge_dcs(account, first, max((host["etcd"] for host in hosts), key=len))
-    found = {"dcs": first["dcs"], "etcd": etcd or None}
-    account.cluster = {"stack": "patroni", "found": found, "patroni": settings, "instances": instances}
+    discovered = {"dcs": first["dcs"], "etcd": etcd or None}
+    account.cluster = {"stack": "patroni", "found": discovered, "patroni": settings, "instances": instances}
     account.risks += survey.firewalls(account, places, ports)
     return account
 
 
 def read_settings(patroni: Table, view: Table) -> Table:
-    """Return the keys of a cluster's table ``patroni``, from a node's configuration and the dynamic one."""
+    """Return the topology's Patroni settings, from a node's configuration and the dynamic one in ``view``."""
     config = {key.replace("master_", "primary_"): value for key, value in view["config"].items()}
     settings: Table = {}
     for key in KEYS:
-        usual = getattr(Settings(), key)
-        text = str(config.get(key, usual)).lower()
-        settings[key] = is_on(text) if isinstance(usual, bool) else int(text) if text.isdecimal() else usual
+        default = getattr(Settings(), key)
+        text = str(config.get(key, default)).lower()
+        settings[key] = is_on(text) if isinstance(default, bool) else int(text) if text.isdecimal() else default
     modes = {"require": "required", "required": "required", "auto": "automatic", "automatic": "automatic"}
     return settings | {"watchdog": modes.get(str(patroni["watchdog"]).lower(), "off")}
 
@@ -163,16 +164,19 @@ def _vip_manager(host: Host, patroni: Table) -> dict[str, str]:
 
 
 def _instance(account: Account, name: str, patroni: Table, view: Table) -> Table:
-    """Return the topology table of an adopted Patroni instance, and add its notes and risks to the account."""
+    """Return the topology table of an adopted instance, and add its notes and risks to the report ``account``.
+
+    ``patroni`` is a node's configuration, and ``view`` has the members and the dynamic configuration.
+    """
     scope, api = patroni["scope"], urlsplit(patroni["api"])
     members = {node: member for member in view["members"] if (node := account.node(member["name"]))}
     manager = next(filter(None, (_vip_manager(host, patroni) for host in account.hosts.values())), {})
-    found = {"resource": scope} | {key: patroni[key] for key in PATHS}
-    found["units"] = patroni["units"] + [manager["unit"]] if "unit" in manager else patroni["units"]
-    found["api"] = f"{api.scheme}://{{}}:{api.port or 8008}"
-    found |= {key: patroni.get(key) for key in ("user", "log")}
-    found["never_promoted"] = judging.judge_tags(account, scope, members) or None
-    found["restarts_in_place"] = None if read_settings(patroni, view)["primary_start_timeout"] else False
+    discovered = {"resource": scope} | {key: patroni[key] for key in PATHS}
+    discovered["units"] = patroni["units"] + [manager["unit"]] if "unit" in manager else patroni["units"]
+    discovered["api"] = f"{api.scheme}://{{}}:{api.port or 8008}"
+    discovered |= {key: patroni.get(key) for key in ("user", "log")}
+    discovered["never_promoted"] = judging.judge_tags(account, scope, members) or None
+    discovered["restarts_in_place"] = None if read_settings(patroni, view)["primary_start_timeout"] else False
     running = [_patronis(host)[scope] for host in account.hosts.values() if scope in _patronis(host)]
     patronis = view.get("summaries") or running or [patroni]
     judging.judge_members(account, patronis, view)
@@ -180,7 +184,7 @@ def _instance(account: Account, name: str, patroni: Table, view: Table) -> Table
         account.unknown += judging.find_unknowns(config, view)
         account.notes += _notes(config, view)
         place = f"{scope} on {account.node(config['name']) or config['name']}"
-        account.notes += (f"{place} has {key} = {config[key]}" for key in PATHS if config[key] != found[key])
+        account.notes += (f"{place} has {key} = {config[key]}" for key in PATHS if config[key] != discovered[key])
     for node, member in members.items():
         account.notes += (
             f"{scope} on {node} has the tag {tag} = {tag_value}" for tag, tag_value in member.get("tags", {}).items()
@@ -188,14 +192,14 @@ def _instance(account: Account, name: str, patroni: Table, view: Table) -> Table
     for node, host in account.hosts.items():
         if node_config := _patronis(host).get(scope):
             account.risks += _of_vip(node, node_config, _vip_manager(host, node_config), manager.get("ip"))
-    table = survey.instance_table(account, scope, sorted(members), found)
+    table = survey.instance_table(account, scope, sorted(members), discovered)
     if account.files:
         table |= _read_parameters(account, patronis, view)
     synchronous = judging.read_synchronous(view["config"])
-    is_own = table["synchronous"] and not synchronous
-    if is_own:
+    is_set_by_hand = table["synchronous"] and not synchronous
+    if is_set_by_hand:
         account.unknown.append(f"{scope} sets synchronous_standby_names itself, without Patroni's synchronous_mode")
-    table["synchronous"], table["found"]["replication"] = synchronous, "unknown" if is_own else None
+    table["synchronous"], table["found"]["replication"] = synchronous, "unknown" if is_set_by_hand else None
     return {
         "port": next(iter(members.values())).get("port", 5432),
         "primary_vip": {"name": plain_name(f"{name}-vip"), "address": manager["ip"]} if "ip" in manager else None,
@@ -203,7 +207,11 @@ def _instance(account: Account, name: str, patroni: Table, view: Table) -> Table
 
 
 def _read_parameters(account: Account, patronis: Sequence[Table], view: Table) -> Table:
-    """Return the keys of an instance that follow from PostgreSQL's parameters in the files of all its nodes."""
+    """Return an adopted instance's topology keys ``settings`` and ``synchronous``, from PostgreSQL's parameters.
+
+    ``patronis`` are the nodes' files, and ``view`` the dynamic configuration. Differences become notes in
+    ``account``.
+    """
     scope = patronis[0]["scope"]
     by_member = {patroni["name"]: view["parameters"] | patroni["parameters"] for patroni in patronis}
     # One node's own value is judged, rather than the shared value.
@@ -221,6 +229,10 @@ def _read_parameters(account: Account, patronis: Sequence[Table], view: Table) -
 
 
 def _notes(patroni: Table, view: Table) -> Iterator[str]:
+    """Yield remarks for the adoption report on a scope's callback scripts, and on what its files leave unknown.
+
+    ``patroni`` is a node's configuration, and ``view`` has the members and the dynamic configuration.
+    """
     scope = patroni["scope"]
     for hook in summary.HOOKS:
         if hook != "pre_promote" and judging.has_hook(patroni, view, hook):
@@ -232,7 +244,7 @@ def _notes(patroni: Table, view: Table) -> Iterator[str]:
 
 
 def _of_vip(node: str, patroni: Table, manager: dict[str, str], address: str | None) -> Iterator[Problem]:
-    """Yield why the VIP wouldn't follow the primary to this node: its vip-manager is missing or misconfigured."""
+    """Yield a risk if the node has no vip-manager for the VIP ``address``, or wrong settings in ``manager``."""
     if address and not manager:
         yield report_risk(
             f"no vip-manager runs on {node}: {address} wouldn't follow the primary there", "start vip-manager"

@@ -90,7 +90,7 @@ Phase = Literal["plain", "both", "tls"]
 
 
 def timeouts_of(cluster: Cluster, instance: Instance) -> Timeouts:
-    """Return an instance's timeouts.
+    """Return the instance's PostgreSQL timeouts: the defaults, with a short ``wal_sender_timeout`` if synchronous.
 
     Commits wait for a lost synchronous standby until its WAL sender ends, or else until its lease in etcd does.
     """
@@ -124,6 +124,7 @@ def node_files(topology: Topology, cluster: Cluster, name: str) -> dict[str, Fil
 
 
 def _render_link_watch(topology: Topology, cluster: Cluster, node: str) -> dict[str, File]:
+    """Return path → file of the daemon that watches the links of a node with a separate client network."""
     instances = [InstanceNames(instance) for instance in instances_on(cluster, node)]
     settings = replace(
         derive_link_settings(topology, node, settings_of(cluster).retry_timeout),
@@ -135,11 +136,12 @@ def _render_link_watch(topology: Topology, cluster: Cluster, node: str) -> dict[
 
 
 def dcs_parameters(instance: Instance) -> dict[str, str]:
-    """Return the parameters that are written into etcd."""
+    """Return the instance's PostgreSQL parameters that Patroni takes only from its dynamic configuration in etcd."""
     return PARAMETERS | {name: value for name, value in instance.settings.items() if name in FROM_ETCD}
 
 
 def _facts(topology: Topology, cluster: Cluster, instance: Instance, here: Node) -> dict[str, object]:
+    """Return the template variables that patroni.yml and vip-manager's settings share on the node ``here``."""
     return {
         "names": InstanceNames(instance),
         "instance": instance,
@@ -234,18 +236,18 @@ def _instance(topology: Topology, cluster: Cluster, instance: Instance, here: No
 
 
 def _render_copy_scripts(instance: Instance, here: Node) -> dict[str, File]:
-    """Return the scripts through which Patroni rewinds and copies, and the script that keeps the node's own files."""
+    """Return path → Patroni's wrappers of pg_rewind and pg_basebackup, and a script that saves node-local files."""
     names = InstanceNames(instance)
     checked_rewind, check_copy = (_render_copy_check(verb, instance, here) for verb in ("rewind", "copied"))
-    own = _locate_own_files(instance)
-    name_wal = f"wal=$({own['own_files']} name-wal {own['arguments']}) || exit\n"
+    local_files = _locate_own_files(instance)
+    name_wal = f"wal=$({local_files['own_files']} name-wal {local_files['arguments']}) || exit\n"
     keep_link = "" if instance.paths.wal else f'{name_wal}[ -z "$wal" ] || set -- "$@" --waldir="$wal"\n'
     commands = {
         "pg_rewind": fill(PACKAGE, "checked_rewind.j2", command=checked_rewind, not_rewound=NOT_REWOUND).strip(),
         "pg_basebackup": f'{keep_link}{instance.paths.programs}/pg_basebackup "$@" && {check_copy}',
     }
     rewind, copy = (
-        fill(PACKAGE, "keep_own_files.j2", instance=instance, program=program, command=command, **own)
+        fill(PACKAGE, "keep_own_files.j2", instance=instance, program=program, command=command, **local_files)
         for program, command in commands.items()
     )
     check = "#!/bin/sh\n"
@@ -260,11 +262,13 @@ def _render_copy_scripts(instance: Instance, here: Node) -> dict[str, File]:
 
 
 def _render_copy_check(verb: str, instance: Instance, here: Node) -> str:
+    """Return the command line of the program that checks the node's data directory on the occasion ``verb``."""
     paths = instance.paths
     return shlex.join([COPY_CHECK, verb, here.name, instance.name, str(paths.version), paths.data, paths.wal])
 
 
 def _locate_own_files(instance: Instance) -> dict[str, str]:
+    """Return the path and arguments of the script that preserves node-local files over a rewind or base backup."""
     arguments = " ".join(own_files.list_arguments(instance.paths))
     return {"own_files": InstanceNames(instance).own_files, "arguments": arguments}
 

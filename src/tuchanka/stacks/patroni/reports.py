@@ -140,7 +140,7 @@ def _list_stack_probes(topology: Topology, cluster: Cluster, node: str) -> dict[
 
 
 def _list_readiness_sections(topology: Topology, cluster: Cluster, node: str) -> dict[str, str]:
-    """Return section → the command that checks a node's directories, its copies, and their access to the watchdog."""
+    """Return probe name → shell command that checks a node's directories, its copies, and their watchdog access."""
     sections = {"places": readiness.places(["/run"] if cluster.found else WRITTEN, FILLED)}
     etcd_ports = (CLIENT_PORT, PEER_PORT) if node in voters(topology, cluster) else ()
     for instance in instances_on(cluster, node):
@@ -291,16 +291,19 @@ def join_reports(topology: HasWitness, cluster: Cluster, reports: Mapping[str, N
 
 
 def find_incomplete(topology: HasWitness, cluster: Cluster, reports: Mapping[str, NodeReport]) -> Iterator[str]:
-    """Yield the nodes whose report lacks an answer that is due; one cut off from etcd's majority owes no keys."""
+    """Yield the nodes whose report lacks an expected answer from the node itself, etcd, Patroni or PostgreSQL.
+
+    A node that is cut off from etcd's majority is not expected to have read the DCS keys.
+    """
     is_known = _choose_keys(cluster, reports) is not None
     members = {} if cluster.found else voters(topology, cluster)  # an adopted etcd may refuse us
     answering = {address for report in reports.values() for address in report.etcds}
     for name, report in reports.items():
         runs_etcd = report.units.get(ETCD) == "active" and members.get(name) in report.addresses
-        owes_status = runs_etcd and members[name] not in answering
+        lacks_status = runs_etcd and members[name] not in answering
         reaches_majority = 0 < len(members) < 2 * len(report.etcds)
-        owes_keys = not is_known and (report.is_api_late or reaches_majority)
-        if report.silent or owes_status or owes_keys or readiness.has_late_server(report.answers, report.inspected):
+        lacks_keys = not is_known and (report.is_api_late or reaches_majority)
+        if report.silent or lacks_status or lacks_keys or readiness.has_late_server(report.answers, report.inspected):
             yield name
 
 
@@ -323,7 +326,7 @@ def _choose_keys(cluster: Cluster, reports: Mapping[str, NodeReport]) -> Mapping
 
 
 def _name_etcd_leader(cluster: Cluster, etcd: EtcdView) -> str | None:
-    """Return the machine that leads etcd, or words for a leader that only a successful read proves; else ``None``."""
+    """Return the name of etcd's leader, or a placeholder if only a successful read proves one; else ``None``."""
     for name, address in etcd.voters.items():
         if address in etcd.statuses and etcd.statuses[address].leads:
             return name
@@ -407,7 +410,10 @@ def _join_vip(instance: Instance, reports: Mapping[str, NodeReport]) -> VipState
 def _join_instance(
     cluster: Cluster, race: Race, reports: Mapping[str, NodeReport], etcd: EtcdView, in_maintenance: bool
 ) -> InstanceState:
-    """Return an instance's state: each copy's role in Patroni, what its server says, and the findings about it."""
+    """Return an instance's state: each copy's role in Patroni, what its server says, and the findings about it.
+
+    ``race`` has the instance's keys in the DCS, and ``reports`` maps each node to its probe results.
+    """
     instance, nodes = race.names.instance, race.names.instance.nodes
     leader = (etcd.keys or {}).get(race.names.leader_key)
     answers = {node: reports[node].answers.get(instance.name, {"silent": reports[node].silent}) for node in nodes}
@@ -466,7 +472,10 @@ def _check_copy(
     inspections: Mapping[str, readiness.Inspected],
     leader: str | None,
 ) -> Iterator[Finding]:
-    """Yield what thorough reports show against a copy and its node; ``inspections`` has those of all the copies."""
+    """Yield the problems of a copy and its node that matter for a failover, such as a missing watchdog or drift.
+
+    ``race`` has the instance's DCS keys, and ``inspections`` maps each node to its detailed probe results.
+    """
     instance, nothing = race.names.instance, readiness.Inspected()
     inspection = inspections.get(copy.node, nothing)
     yield from report.places

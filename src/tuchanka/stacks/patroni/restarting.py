@@ -25,7 +25,11 @@ WAIT_S = 40
 async def restart_patroni(
     deployment: Deployment, cluster: Cluster, instance: Instance, nodes: Sequence[Node], *, paused: bool
 ) -> None:
-    """Restart the instance's Patroni on these nodes, one after the other; ``paused``: it was paused before."""
+    """Restart the instance's Patroni on these nodes in turn, in a pause, so that PostgreSQL keeps running.
+
+    A systemd timer on each node ends the pause if this process dies. If the instance is ``paused`` already, and not
+    by such a run, it stays paused.
+    """
     names, wait_s = InstanceNames(instance), WAIT_S + settings_of(cluster).loop_wait
     timer = f"resume-{names.scope}"
     files = " ".join(f"{UNITS}/{name}" for name in (f"{timer}.timer", f"{timer}.service"))

@@ -99,9 +99,10 @@ def find_max_lag(cluster: Cluster, instance: Instance) -> int:
 
 
 def rules(settings: Settings) -> tuple[RuleResult, ...]:
-    """Apply the rules between the values; Patroni itself changes some that break one, and says so in its log only.
+    """Return the results of checking ``ttl``, ``loop_wait`` and ``retry_timeout`` against each other.
 
-    What the lease has more for a late watchdog doesn't count: a measurement can take it away.
+    Patroni silently adjusts some values that break a rule, and only logs that. Any extension of ``ttl`` for a late
+    watchdog is ignored, since a later measurement of the watchdog can remove it.
     """
     settings = replace(settings, ttl=settings.watchdog_s + WATCHDOG_S, safety_margin=WATCHDOG_S)
     loop_wait, retry, ttl = settings.loop_wait, settings.retry_timeout, settings.ttl
@@ -143,14 +144,14 @@ def rules(settings: Settings) -> tuple[RuleResult, ...]:
 def margin_s(settings: Settings) -> int:
     """Return the seconds between a cut-off primary's own demotion and the end of its lease.
 
-    It renews the lease every ``loop_wait``, and tries for ``retry_timeout``. This is no promise: a Patroni that hangs
-    gives nothing up.
+    Patroni renews the lease every ``loop_wait``, and retries for ``retry_timeout``. A hung Patroni does not demote at
+    all.
     """
     return settings.ttl - settings.loop_wait - settings.retry_timeout
 
 
 def predict(settings: Settings, reaction: Reaction) -> Prediction | None:
-    """Predict the reaction to a fault of the primary's node; ``None`` where nothing can be said."""
+    """Predict the phases and duration of Patroni's ``reaction`` to a fault of the primary; ``None`` if unknown."""
     match reaction:
         case "failover" | "failover without device" | "self-fence":
             return Prediction(reaction, _failover(settings))

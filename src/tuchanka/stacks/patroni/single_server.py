@@ -40,7 +40,7 @@ async def prepare_restart(deployment: Deployment, instance: Instance) -> None:
 
 
 async def clear_node(node: Node, instance: Instance) -> None:
-    """Do nothing on a node that is handed back: Patroni's state is deleted with etcd's data."""
+    """Do nothing on a node that leaves tuchanka's control: Patroni's state is deleted with etcd's data."""
 
 
 def start_options(instance: Instance) -> str:
@@ -99,7 +99,7 @@ async def let_go(deployment: Deployment, cluster: Cluster) -> None:
 
 
 async def retire_voter(machine: Node, *, is_witness: bool = False) -> None:
-    """Stop etcd, and delete its data."""
+    """Stop and disable etcd on a node or the witness, and delete its data; ``is_witness`` makes no difference."""
     await machine.run(["sh", "-ec", f"{DISABLE}rm -rf {ETCD_DATA}/member", "etcd", ETCD], timeout=operate.START_S)
 
 

@@ -124,7 +124,7 @@ class Patroni:
         return None if any(find_incomplete(topology, cluster, reports)) else join_reports(topology, cluster, reports)
 
     async def read_roles(self, deployment: Deployment, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
-        """Return the roles as etcd has them."""
+        """Return node → role of the instance's copy, such as "primary" or "standby", as etcd has it."""
         state = await operate.observe(deployment, cluster)
         return {copy.node: copy.role for copy in state.instance(instance.name).copies}
 
@@ -140,7 +140,7 @@ class Patroni:
     async def plan_cold_start(
         self, deployment: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress
     ) -> ColdStart | None:
-        """Return no plan, since Patroni compares the copies itself."""
+        """Return no plan for starting a cluster without a primary, since Patroni picks the best copy itself."""
         return None
 
     async def plan_restore(
@@ -163,7 +163,7 @@ class Patroni:
         return ()
 
     async def plan_absence(self, deployment: Deployment, cluster: Cluster, node: str) -> Absence:
-        """Plan standby mode for the node, which stops Patroni there."""
+        """Return the functions that take a node out for an update (switch over, stop Patroni), and bring it back."""
         standby = await self.put_in_standby(deployment, cluster, node)
 
         async def leave(progress: Progress) -> None:

@@ -24,7 +24,7 @@ class PatroniCopy(Copy):
 
     @property
     def passed_over(self) -> Finding | None:
-        """Why Patroni would promote another standby."""
+        """Why Patroni would promote another standby instead of this one; ``None`` if there is no such reason."""
         return self.outranked
 
     @property

@@ -23,7 +23,7 @@ SLOTS = "select slot_name from pg_replication_slots"
 
 
 async def revive(deployment: Deployment, cluster: Cluster, away: Collection[str], progress: Progress) -> None:
-    """Start the stack on the nodes that are not ``away``, and wait until their copies are healthy."""
+    """Start etcd and Patroni on all nodes but the unreachable ones (``away``), and wait for their copies."""
     names = [node.name for node in cluster.nodes if node.name not in away]
     for name in names:
         await operate.start_on(deployment, name)
@@ -33,21 +33,21 @@ async def revive(deployment: Deployment, cluster: Cluster, away: Collection[str]
 
 
 async def start_copy(deployment: Deployment, instance: Instance, node: str, primary: str, note: Note) -> None:
-    """Start the copy's Patroni without etcd, and wait until the copy streams."""
+    """Start Patroni, but no etcd member yet, on a replacement ``node``, and wait until its copy streams."""
     names, cluster = InstanceNames(instance), deployment.topology.cluster_of(node)
     await operate.enable(deployment.machine(node), [names.patroni, *names.vip_units])
     await operate.repair(deployment, replace(cluster, instances=(instance,)), note, node)
 
 
 async def withdraw_candidate(cluster: Cluster, node: Node) -> None:
-    """Stop Patroni and PostgreSQL on a node in a replacement; its etcd member votes until it is exchanged."""
+    """Stop Patroni and PostgreSQL on a node that takes part in a node replacement; its etcd member keeps voting."""
     await operate.stop_copies(node, instances_on(cluster, node.name))
 
 
 async def exchange_voter(
     deployment: Deployment, cluster: Cluster, new: str, old: Sequence[str], progress: Progress
 ) -> None:
-    """Exchange the member of etcd, and revoke the old node's certificate."""
+    """Replace the etcd members on the nodes ``old`` by one on ``new``, and revoke the old nodes' certificates."""
     with progress.step("regroup", cluster.name):
         await members.regroup(deployment, cluster, [new], old)
     with progress.step("revoke", ", ".join(old)):
@@ -58,7 +58,7 @@ async def exchange_voter(
 async def admit_candidate(
     deployment: Deployment, cluster: Cluster, new: str, old: Sequence[str], progress: Progress
 ) -> None:
-    """Start the units that do not run yet, and drop the old node's slots."""
+    """End a node's replacement: start all units on ``new``, and drop the replication slots of the nodes ``old``."""
     with progress.step("join", new):
         await operate.start_on(deployment, new)
         for instance in instances_on(cluster, new):

@@ -27,17 +27,15 @@ WITH_SECRETS = f'set -a; . {SECRETS}; exec python3 -ISBc "$@"'
 
 
 async def request_switchover(primary: Node, cluster: Cluster, instance: Instance, candidate: str) -> None:
-    """Return when Patroni has moved the leader key.
+    """Ask Patroni's REST API on ``primary`` to switch over to ``candidate``; return when the leader key has moved.
 
-    Raises:
-        CommandFailed: Patroni did not answer.
-        DeploymentError: Patroni refused; the message has its words.
+    Raises ``CommandFailed`` if Patroni does not answer, and ``DeploymentError`` with its reason if it refuses.
     """
     names = InstanceNames(instance)
     place = f"{cluster.node(primary.name).address}:{names.api_port}"
     argv = ["sh", "-c", WITH_SECRETS, "switchover", REQUEST, names.config, PATRONI_CA, place, primary.name, candidate]
-    status, _, said = (await primary.run(argv, timeout=UNLIMITED_S)).stdout.strip().partition(" ")
+    status, _, reason = (await primary.run(argv, timeout=UNLIMITED_S)).stdout.strip().partition(" ")
     if status != "200":
         hint = f"run 'tuchanka logs {primary.name}' to find the cause"
-        what = f"Patroni refused the switchover: {said}"
+        what = f"Patroni refused the switchover: {reason}"
         raise DeploymentError(what, where=instance.name, hint=hint, code="patroni-refused")

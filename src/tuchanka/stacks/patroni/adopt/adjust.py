@@ -24,13 +24,19 @@ HALF_OF_THE_LEASE = -1
 
 
 def find_changes(found: Mapping[str, object], wanted: Settings) -> dict[str, str]:
-    """Return key → new value, as ``patronictl edit-config`` takes it; the watchdog is in each node's file. Pure."""
+    """Return key → new value for ``patronictl edit-config``, where the live settings ``found`` differ. Pure.
+
+    ``watchdog`` is left out, because it is in each node's file.
+    """
     keys = (key for key in KEYS if key != "watchdog" and found[key] != getattr(wanted, key))
     return {key: json.dumps(getattr(wanted, key)) for key in keys}
 
 
 def find_short_watchdogs(wanted: Settings, margins: Mapping[str, str]) -> Iterator[tuple[str, str]]:
-    """Yield a refusal for each node whose own ``safety_margin`` would leave the watchdog too little time. Pure."""
+    """Yield (problem, hint) for each node whose ``safety_margin`` leaves the watchdog too little time. Pure.
+
+    ``margins`` maps a node to the lines of its Patroni configuration that mention that key.
+    """
     for node, text in margins.items():
         margin = int((WATCHDOG_S, *re.findall(r"^\s*safety_margin:\W*?(-?\d+)", text, re.MULTILINE))[-1])
         timeout = wanted.ttl // 2 if margin == HALF_OF_THE_LEASE else wanted.ttl - margin
@@ -40,7 +46,10 @@ def find_short_watchdogs(wanted: Settings, margins: Mapping[str, str]) -> Iterat
 
 
 async def compare(deployment: Deployment, cluster: Cluster, found: Topology) -> Comparison:
-    """Return the steps that change each instance's dynamic configuration, all keys at once, and the refusals."""
+    """Compare an adopted cluster's dynamic configuration in Patroni with ``cluster``; ``found`` is unused.
+
+    Returns a step for each instance that changes all its differing keys, and the reasons against unsafe changes.
+    """
     wanted, adjustments, refusals = settings_of(cluster), list[Adjustment](), list[tuple[str, str]]()
     for instance in cluster.instances:
         names, node = InstanceNames(instance), cluster.node(instance.nodes[0])
@@ -61,8 +70,8 @@ async def compare(deployment: Deployment, cluster: Cluster, found: Topology) -> 
             )
         if changes.keys() & {"ttl", "loop_wait", "retry_timeout"}:
             grep = ["grep", "-rhs", "safety_margin", names.config]
-            shown = await together(*(deployment.machine(name).run(grep, check=False) for name in instance.nodes))
-            margins = {name: done.stdout for name, done in zip(instance.nodes, shown, strict=True)}
+            outputs = await together(*(deployment.machine(name).run(grep, check=False) for name in instance.nodes))
+            margins = {name: done.stdout for name, done in zip(instance.nodes, outputs, strict=True)}
             refusals += find_short_watchdogs(wanted, margins)
     return Comparison(tuple(adjustments), tuple(refusals))
 

@@ -59,7 +59,10 @@ def has_hook(patroni: Table, view: Table, name: str) -> bool:
 
 
 def find_unknowns(patroni: Table, view: Table) -> Iterator[str]:
-    """Yield what affects a failover in a node's configuration and the dynamic configuration, and isn't understood."""
+    """Yield a sentence for each key, tag or hook of an adopted Patroni whose effect on a failover is unknown.
+
+    ``patroni`` is a node's configuration, and ``view`` has the members and the dynamic configuration.
+    """
     scope, config = patroni["scope"], view["config"]
     if has_hook(patroni, view, "pre_promote"):
         yield f"a promotion of {scope} waits for the script pre_promote, and is cancelled if the script fails"
@@ -93,7 +96,10 @@ def find_address_faults(members: Sequence[Table]) -> dict[str, str]:
 
 
 def judge_members(account: Account, patronis: Sequence[Table], view: Table) -> None:
-    """Add to the account the members that can't be reached or can't find each other, and a pause in files."""
+    """Add to the adoption report ``account`` the members that are unreachable, differ in key settings, or are paused.
+
+    ``patronis`` are the nodes' configurations, and ``view`` has the members and the dynamic configuration.
+    """
     first, faults = patronis[0], find_address_faults(view["members"])
     for patroni in patronis:
         name, listens = patroni["name"], patroni.get("listens", {})
@@ -121,7 +127,10 @@ def read_synchronous(config: Table) -> Table | None:
 
 
 def judge_tags(account: Account, scope: str, members: Mapping[str, Table]) -> list[str]:
-    """Return the nodes that are never promoted; add to the account the nodes that have no successor."""
+    """Return the nodes whose Patroni tags forbid their promotion; ``members`` maps a node to its API entry.
+
+    A node that no other could replace as the primary is added to ``no_failover`` of the adoption report ``account``.
+    """
     barred = [node for node, member in members.items() if barring(member.get("tags") or {})]
     for node, member in members.items():
         is_possible = node not in barred or member.get("role") == "leader"
@@ -140,7 +149,10 @@ def list_etcd_members(patroni: Table) -> str:
 
 
 def judge_dcs(account: Account, patroni: Table, listing: str) -> list[str]:
-    """Record the DCS's quorum risks, given etcd's member ``listing``; return its URLs that need no certificate."""
+    """Add the DCS's quorum risks to the adoption report ``account``; return etcd's client URLs, unless it uses TLS.
+
+    ``patroni`` is a node's configuration, and ``listing`` the output of ``etcdctl member list``.
+    """
     dcs, rows = patroni["dcs"], [cells for line in listing.splitlines() if len(cells := line.split(", ")) > 4]
     places = [urlsplit(cells[3].split(",")[0]).hostname or "" for cells in rows if cells[-1] != "true"]  # no learner
     if not places:

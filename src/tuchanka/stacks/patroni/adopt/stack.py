@@ -44,7 +44,7 @@ def _patroni_units(cluster: Cluster, node: str) -> dict[str, str]:
 
 
 async def _start(deployment: Deployment, cluster: Cluster, node: str) -> None:
-    """End a node's standby, and start its units."""
+    """Power a node on, remove the drop-ins that keep its Patroni stopped in standby mode, and start its units."""
     machine = deployment.machine(node)
     await make_ready(machine)
     await machine.run(["rm", "-f", *_patroni_units(cluster, node).values()])
@@ -54,17 +54,17 @@ async def _start(deployment: Deployment, cluster: Cluster, node: str) -> None:
 
 def find_stuck(state: PatroniState, node: str) -> tuple[str, str] | None:
     """Return the instance and reason if a copy on the node has diverged or fails to start; else ``None``. Pure."""
-    for seen in state.instances:
-        copy = seen.copy(node)
+    for instance in state.instances:
+        copy = instance.copy(node)
         if isinstance(copy, PatroniCopy) and (copy.diverged or copy.doing == "start failed"):
-            return seen.name, copy.diverged or copy.stopped
+            return instance.name, copy.diverged or copy.stopped
     return None
 
 
 def refuse_base_backup(state: PatroniState, instance: str, node: str) -> str:
-    """Return why a stuck copy must not be replaced; empty for a standby that has left its primary's history. Pure."""
-    seen = state.instance(instance)
-    copy, primary = seen.copy(node), seen.writable_primary
+    """Return why a base backup must not replace the copy; empty if it has diverged from a live primary. Pure."""
+    observed = state.instance(instance)
+    copy, primary = observed.copy(node), observed.writable_primary
     if instance in state.paused:
         return "Patroni is paused"
     if primary is None or primary.node == node:
@@ -98,7 +98,9 @@ async def _copy_anew(deployment: Deployment, instance: Instance, node: str, prog
 
 
 async def _restore(deployment: Deployment, cluster: Cluster, node: str, progress: Progress) -> None:
-    """Start a node's units, and wait until its copies stream; a copy that Patroni doesn't rewind is put aside.
+    """Start a node's units, and wait until its copies stream.
+
+    If Patroni doesn't rewind a diverged copy, its data directory is renamed, so that Patroni takes a base backup.
 
     Raises:
         RestoreRefused: Patroni doesn't repair a copy, and a base backup is unsafe or would not help.
@@ -120,7 +122,7 @@ async def _restore(deployment: Deployment, cluster: Cluster, node: str, progress
 async def _wait_for_return(
     deployment: Deployment, cluster: Cluster, node: str, progress: Progress
 ) -> tuple[str, str] | None:
-    """Start a node's units, and wait until its copies stream; or return a copy that stays stuck, and why."""
+    """Start a node's units, and return ``None`` once its copies stream, or (instance, reason) if one stays stuck."""
     stuck: tuple[str, str] | None = None
     since: float | None = None
     missing, servers = tuple[str, ...](), ServerProgress(deployment, cluster)
@@ -155,7 +157,7 @@ class AdoptedPatroni(Patroni):
     """Only the members that ``api.opening`` permits for an adopted cluster are replaced."""
 
     async def observe(self, deployment: Deployment, cluster: Cluster, *, thorough: bool = False) -> PatroniState:
-        """Ask Patroni's REST API, PostgreSQL and etcd."""
+        """Return the state from Patroni's API, PostgreSQL and etcd; ``thorough`` adds readiness for a failover."""
         state = await operate.observe(deployment, cluster, thorough=thorough)
         return await complete_state(deployment, cluster, state) if thorough else state
 
@@ -197,7 +199,7 @@ class AdoptedPatroni(Patroni):
         return work
 
     async def end_planned_work(self, deployment: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
-        """End a node's standby, or Patroni's pause; return false if the cluster turns out to run on no node."""
+        """End the standby mode of ``node``, or Patroni's pause, as ``work`` says; false if Patroni runs nowhere."""
         if work != "standby":
             return await planned_work.take_back(deployment, cluster, work, node)
         await _start(deployment, cluster, node)
@@ -212,7 +214,7 @@ class AdoptedPatroni(Patroni):
     async def restore_all(
         self, deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool, away: Sequence[str]
     ) -> tuple[PlannedStep, ...]:
-        """Start and restore the nodes that are neither in standby nor ``away``; return no steps."""
+        """Start and repair the nodes that are not in standby mode or unreachable (``away``); return no steps."""
         state = await operate.observe(deployment, cluster)
         nodes = [node.name for node in state.nodes if not node.standby and node.name not in away]
         await together(*(_start(deployment, cluster, node) for node in nodes))
