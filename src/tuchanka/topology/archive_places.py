@@ -23,7 +23,11 @@ FILE_KEYS = ("key_file", "ca_file", "passphrase_file")
 
 
 def resolve_place(model: Table, asked: Table, host: str | None = None) -> dict[str, Any]:
-    """Return the endpoint, port, path and bucket of the repository table ``asked``; only the first has a ``host``."""
+    """Return the endpoint, port, directory, path and bucket of the backup repository in the TOML table ``asked``.
+
+    ``model`` is the whole topology file. ``host`` is a pgBackRest repository host, which only the first repository
+    has.
+    """
     name, _, port = (f"{asked.store}.{model.domain}" if asked.store else asked.endpoint or host or "").partition(":")
     directory = asked.directory or (ON_REPOSITORY_HOST if host else None)
     return {
@@ -84,7 +88,7 @@ def _check_place(model: Table, asked: Table, table: str, host: str | None) -> It
 
 
 def _check_directory(model: Table, asked: Table, table: str, host: str | None) -> Iterator[Problem]:
-    """Yield what doesn't fit an archive in a shared directory or on a repository host."""
+    """Yield the errors of a backup repository in a directory: ``asked`` is its TOML table, at the key ``table``."""
     for key in ("bucket", "region", "key_file", "ca_file"):
         if key in asked.model_fields_set:
             yield Problem(f"{table}.{key}", "belongs to an S3 service", "remove it")
@@ -101,7 +105,7 @@ def _check_directory(model: Table, asked: Table, table: str, host: str | None) -
 
 
 def _check_lab_store(model: Table, asked: Table, table: str, store: str) -> Iterator[Problem]:
-    """Yield errors if ``store`` is no lab machine with an S3 store, or the table has an S3 endpoint's keys."""
+    """Yield errors if the lab machine ``store`` runs no S3, or the table ``asked`` has keys of an external S3."""
     if store not in model.services:
         machines = ", ".join(model.services) or "there is none yet"
         yield Problem(

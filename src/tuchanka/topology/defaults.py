@@ -41,15 +41,17 @@ class ClusterDefaults:
 
     @property
     def _is_adopted(self) -> bool:
+        """Whether the topology describes an existing cluster on servers, which tuchanka did not deploy."""
         return self.model.provider == SERVERS and self.model.network is None
 
     @property
     def _is_pacemaker(self) -> bool:
+        """Whether the cluster uses Pacemaker, the only stack that fences nodes."""
         return traits_of(self.cluster.stack).fences
 
     @property
     def _has_helpers(self) -> bool:
-        """Whether the nodes run tuchanka's resource agent."""
+        """Whether the nodes run tuchanka's own resource agent, instead of Patroni or plain PAF (``stock``)."""
         return self._is_pacemaker and not (self._is_adopted or self.model.helpers.stock)
 
     def list_copies(self, instance: Table) -> tuple[str, ...]:
@@ -69,14 +71,23 @@ class ClusterDefaults:
         return choose(self.cluster.witness, is_needed)
 
     def derive_rejoin(self) -> str:
-        """Return the key ``rejoin``; Patroni's nodes rejoin without it."""
+        """Return how a failed node rejoins: by default "automatic" with tuchanka's resource agent, else "manual".
+
+        Patroni's nodes rejoin regardless of this key.
+        """
         return choose(self.cluster.rejoin, "automatic" if self._has_helpers else "manual")
 
     def derive_commit_fence(self) -> bool:
-        """Return whether the cluster has the commit fence; by default it has if all its instances are pairs."""
+        """Return whether a standby is promoted once the old primary can't get commits acknowledged, before its reset.
+
+        By default it is if the cluster has tuchanka's resource agent, watchdogs, and only two-node synchronous
+        instances.
+        """
         modes = map(self.derive_synchronous, self.cluster.instances.values())
         is_possible = self._has_helpers and "watchdog" in self.cluster.fencing.levels
-        return choose(self.cluster.fencing.commit_fence, is_possible and all(m and m.fallback for m in modes))
+        return choose(
+            self.cluster.fencing.commit_fence, is_possible and all(mode and mode.fallback for mode in modes)
+        )
 
     def derive_patroni(self) -> Patroni:
         """Return the cluster's settings for Patroni."""
@@ -89,7 +100,11 @@ class ClusterDefaults:
         return Patroni(table.profile, watchdog, keys, plain_api)
 
     def derive_synchronous(self, instance: Table) -> Synchronous | None:
-        """Return the instance's synchronous replication; ``None`` if replication is asynchronous."""
+        """Return the instance's synchronous replication; ``None`` if replication is asynchronous.
+
+        ``fallback`` lets the primary of two copies commit alone; under Pacemaker, the daemon pair-keeper manages
+        that.
+        """
         table, copies = instance.synchronous, self.list_copies(instance)
         if table is None:
             if "synchronous" in instance.model_fields_set or self._is_adopted or len(copies) < 2:
@@ -101,14 +116,14 @@ class ClusterDefaults:
         count = choose(table.count, 1 if self._is_pacemaker else neighbours + 1)
         is_ordered = self._is_pacemaker and table.method == "FIRST" and neighbours > 0
         fallback = choose(table.fallback, count == 1 and self._can_be_pair(copies))
-        has_keeper = fallback and self._has_helpers
+        has_pair_daemon = fallback and self._has_helpers
         return Synchronous(
             method=table.method,
             count=count,
             other_site_first=choose(table.other_site_first, is_ordered),
             fallback=fallback,
-            max_wait_s=choose(table.max_wait_s, MAX_WAIT_S if has_keeper else 0),
-            crash_failover=choose(table.crash_failover, has_keeper),
+            max_wait_s=choose(table.max_wait_s, MAX_WAIT_S if has_pair_daemon else 0),
+            crash_failover=choose(table.crash_failover, has_pair_daemon),
             through_vip=table.through_vip,
         )
 
@@ -123,7 +138,7 @@ class ClusterDefaults:
         return choose(instance.failover_slots, is_possible and not self._is_adopted)
 
     def derive_ssl(self, instance: Table) -> str:
-        """Return the instance's key ``ssl``; a server that had clients before keeps its own rules."""
+        """Return the instance's TLS mode: by default "required", but "on" if it had clients or disables TLS."""
         keeps_plaintext = self._is_adopted or instance.data_from or instance.settings.get("ssl") == "off"
         return choose(instance.ssl, "on" if keeps_plaintext else "required")
 
@@ -146,5 +161,6 @@ class ClusterDefaults:
 
 
 def _allows_slot_synchronization(settings: Mapping[str, str]) -> bool:
+    """Say whether the user's PostgreSQL settings keep ``hot_standby_feedback`` on, and leave slot syncing alone."""
     has_feedback = settings.get("hot_standby_feedback", "on").lower() in {"on", "true", "yes", "1"}
     return has_feedback and settings.keys().isdisjoint(SLOT_PARAMETERS)

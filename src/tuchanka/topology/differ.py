@@ -38,12 +38,12 @@ class KeyChange:
 
 
 def find_key_changes(was: Topology, now: Topology) -> tuple[KeyChange, ...]:
-    """Return every key that differs, in the order of ``Topology``."""
+    """Return each key that differs from the old topology ``was`` to the new ``now``, without inherited settings."""
     return tuple(_fields(with_inheritance(was, {}), with_inheritance(now, {}), "", "never"))
 
 
 def differences(was: Topology, now: Topology) -> tuple[str, ...]:
-    """Return a line for every key that differs, in the order of ``Topology``.
+    """Return "KEY: was X, is now Y" for each key that differs from the old topology ``was`` to the new one ``now``.
 
     There is none exactly if the two mean the same, whatever their files look like.
     """
@@ -58,7 +58,10 @@ def in_short(lines: tuple[str, ...]) -> str:
 
 
 def _fields(was: Any, now: Any, path: str, inherited: ChangeKind) -> Iterator[KeyChange]:
-    """Yield the changed keys of two dataclasses below ``path``; ``inherited`` is the default kind of change."""
+    """Yield the keys below ``path`` that differ between the old dataclass ``was`` and the new one ``now``.
+
+    Each change has a kind, which says how it can be applied; ``inherited`` is the kind of keys that declare none.
+    """
     for field in fields(was):
         if field.name not in LEFT_OUT:
             declared = key_of(field) or Key("")
@@ -68,7 +71,11 @@ def _fields(was: Any, now: Any, path: str, inherited: ChangeKind) -> Iterator[Ke
 
 
 def _values(was: Any, now: Any, key: KeyChange, inner: ChangeKind, name: str = "") -> Iterator[KeyChange]:
-    """Yield the changes between two values of ``key``, recursively; ``inner`` is the default kind for nested keys."""
+    """Yield the differences between the old value ``was`` and the new value ``now`` of ``key``, recursively.
+
+    ``inner`` says how a change of a nested key can be applied, unless that key declares it. ``name`` is the field's
+    name.
+    """
     if was == now:
         return
     if name in BY_NAME and not (_plain(was) and _plain(now)):
@@ -87,7 +94,11 @@ def _values(was: Any, now: Any, key: KeyChange, inner: ChangeKind, name: str = "
 def _mapping(
     was: Mapping[str, Any], now: Mapping[str, Any], key: KeyChange, inner: ChangeKind
 ) -> Iterator[KeyChange]:
-    """Yield the changes between two mappings below ``key``, including a changed order of their tables."""
+    """Yield the differences, also in the order of tables, between the old mapping ``was`` and the new one ``now``.
+
+    ``key`` is the mapping's key. ``inner`` says how a change of a nested key can be applied, unless that key declares
+    it.
+    """
     for name in dict.fromkeys((*was, *now)):
         yield from _values(was.get(name), now.get(name), replace(key, key=f"{key.key}.{name}"), inner)
     if set(was) == set(now) and list(was) != list(now) and any(is_dataclass(value) for value in now.values()):
@@ -97,16 +108,16 @@ def _mapping(
 
 
 def _plain(values: tuple[Any, ...]) -> bool:
-    """Whether a list holds values, not tables."""
-    return not any(is_dataclass(one) for one in values)
+    """Say whether the tuple holds only plain values, and no dataclass (a table of the topology file)."""
+    return not any(is_dataclass(value) for value in values)
 
 
 def _shown(value: Any) -> str:
-    """Return a value as it would be written in the file; a whole table is only there, or not."""
+    """Format a value as in TOML for a list of differences; a table is shown as "there", and ``None`` as "absent"."""
     if value is None:
         return "absent"
     if is_dataclass(value):
         return "there"
     if isinstance(value, tuple):
-        return f"[{', '.join(_shown(one) for one in value)}]"
+        return f"[{', '.join(_shown(item) for item in value)}]"
     return json.dumps(value if isinstance(value, bool | int | float) else str(value), ensure_ascii=False)

@@ -15,7 +15,7 @@ def read_wait(value: object) -> int:
 
 
 def read_duration(value: object) -> int:
-    """Return the seconds, or raise ``ValueError(what, hint)``."""
+    """Return the seconds of a duration such as "1h30m", or raise ``ValueError(what, hint)``."""
     text = require_text(value)
     if not DURATION.fullmatch(text):
         raise ValueError(

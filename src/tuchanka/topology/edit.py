@@ -29,7 +29,7 @@ def set_key(text: str, path: KeyPath, value: str | int | list[str] | None) -> st
 
 
 def set_keys(text: str, values: Mapping[tuple[str, ...], str | int]) -> str:
-    """Return the text with several values, by their paths; for a long file that is faster than ``set_key``."""
+    """Return the TOML text with each value set at its key path; for a long file, faster than ``set_key`` for each."""
     expected = tomllib.loads(text)
     with suppress(TOMLKitError, tomllib.TOMLDecodeError):
         document = tomlkit.parse(text if text.endswith("\n") else f"{text}\n")
@@ -66,7 +66,7 @@ def _without_empty(document: dict[str, Any], path: KeyPath) -> dict[str, Any]:
 
 
 def find_vips(text: str) -> dict[str, KeyPath]:
-    """Return address → path of the table of each VIP."""
+    """Return VIP address → the key path of its table, for each VIP in a topology's TOML text."""
 
     def walk() -> Iterator[tuple[str, KeyPath]]:
         for cluster_name, cluster in expand_shorthands(tomllib.loads(text))["clusters"].items():

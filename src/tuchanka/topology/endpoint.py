@@ -64,7 +64,7 @@ def list_proxy_hosts(topology: Topology) -> tuple[AnyMachine, ...]:
 
 
 def list_nodes(topology: Topology, instance: Instance) -> Endpoint:
-    """Return the endpoint that needs neither a VIP nor a proxy, with the preferred node first."""
+    """Return the instance's nodes as a multi-host endpoint, without VIP or proxy, with the preferred node first."""
     names = sorted(instance.nodes, key=lambda name: name != instance.home)
     return Endpoint("hosts", tuple(map(topology.machine, names)), instance.port)
 
@@ -86,7 +86,10 @@ def find_local_address(machine: AnyMachine) -> IPv4Address:
 
 
 def list_trusted_subnets(topology: Topology) -> tuple[IPv4Network, ...]:
-    """Return the subnets that ``subnet`` stands for. A subnet with only the witness may be shared with strangers."""
+    """Return the networks that the keyword ``subnet`` in the topology's access rules stands for.
+
+    A subnet with only the witness is left out by default, since it may be shared with strangers.
+    """
     return (*_list_trusted_sites(topology), *list_client_subnets(topology))
 
 

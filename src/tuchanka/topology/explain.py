@@ -29,7 +29,7 @@ _KINDS = {
 
 
 def problems(error: ValidationError, model: type[BaseModel]) -> tuple[Problem, ...]:
-    """Return every error of pydantic's in words, the unknown keys first.
+    """Return a ``Problem`` (key, message, hint) for each error of a pydantic validation, the unknown keys first.
 
     A mistyped key shows up twice, as unknown and as missing; only the first says what to write.
     """
@@ -52,7 +52,7 @@ def dotted(parts: Sequence[str | int]) -> str:
 
 
 def shown(value: object) -> str:
-    """Return a value on one line, and short."""
+    """Return a short one-line ``repr`` of a scalar for an error message; of anything else, its type's name."""
     if isinstance(value, int) and value.bit_length() > 64:
         return "a huge number"  # its decimal digits may be too many for Python to write
     short = reprlib.Repr()
@@ -113,6 +113,7 @@ def _suggest_form(kind: str, value: object) -> str:
 
 
 def _explain_unknown_key(model: type[BaseModel], parts: Sequence[str | int], value: object) -> tuple[str, str]:
+    """Return (what is wrong, hint) for the key at the path ``parts``, which the pydantic ``model`` lacks."""
     key, table, known = str(parts[-1]), dotted(parts[:-1]), _known(model, parts[:-1])
     near = [f"did you mean {word}?" for word in _near(key, known)]
     if move := suggest_table(model, parts):
@@ -160,7 +161,10 @@ def _walk_tables(
 
 
 def _is_domain(parts: Sequence[str | int], known: Sequence[str]) -> bool:
-    """Say whether TOML has taken a machine's name with its domain for a table in a table."""
+    """Say whether an unknown key at the path ``parts`` is the domain of a machine's name, split off at TOML's dot.
+
+    It is not if it resembles one of the table's valid keys, ``known``.
+    """
     return parts[-3:-2] in (("nodes",), ("services",), ("devices",)) and not _near(str(parts[-1]), known)
 
 
@@ -172,11 +176,12 @@ def _worded(error: ValueError) -> tuple[str, str]:
 
 
 def _near(word: str, known: Sequence[str]) -> list[str]:
+    """Return a list with the closest match for a misspelled ``word`` among ``known``; empty if none is close."""
     return difflib.get_close_matches(word[:80], known, n=1)
 
 
 def _known(model: type[BaseModel], parts: Sequence[str | int]) -> list[str]:
-    """Return the keys of the table at ``parts``; a dictionary's or list's own keys lead to its element's model."""
+    """Return the valid keys of the TOML table at the key path ``parts``, according to the pydantic ``model``."""
     here: type[BaseModel] = model
     inside = False  # the next part is a key of a dictionary or list, not a field
     for part in parts:
@@ -184,10 +189,10 @@ def _known(model: type[BaseModel], parts: Sequence[str | int]) -> list[str]:
             inside = False
             continue
         annotation = keys(here)[str(part)].annotation
-        found = _model_in(annotation)
-        if found is None:
+        inner = _model_in(annotation)
+        if inner is None:
             break
-        here, inside = found
+        here, inside = inner
     return list(keys(here))
 
 

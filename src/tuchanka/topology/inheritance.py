@@ -20,7 +20,11 @@ FOR_REWIND = "wal_log_hints"
 
 
 def with_inheritance(topology: Topology, records: Mapping[str, Inheritance]) -> Topology:
-    """Return the topology in which each instance has the settings of its record beside its own, and no others."""
+    """Return the topology with the settings that its instances inherit from the single servers they took over.
+
+    ``records`` maps an instance to that server's recorded settings. They replace any inherited before, and the
+    instance's own keys take precedence.
+    """
     prefixed, clusters = {record.prefixed_cluster for record in records.values()}, []
     for cluster in topology.clusters:
         prefix = ROLE_PREFIX if cluster.name in prefixed else ""
@@ -48,7 +52,7 @@ def locate_own_configs(instance: Instance) -> dict[str, str]:
 
 
 def list_preloaded(instance: Instance) -> list[str]:
-    """Return the instance's extensions that are preloaded without a setting."""
+    """Return those of the instance's extensions that tuchanka adds to ``shared_preload_libraries`` by itself."""
     return [name for name in instance.extensions if name in PRELOADED_EXTENSIONS]
 
 
@@ -58,10 +62,14 @@ def split_list(value: str) -> list[str]:
 
 
 def _inherit(topology: Topology, instance: Instance, record: Inheritance | None) -> Instance:
-    own = list_own_settings(instance)
+    """Return the instance with the settings in ``record``, those of the single server whose data it took over.
+
+    Its own settings win, and those that tuchanka manages are dropped. ``None`` removes all inherited settings.
+    """
+    explicit = list_own_settings(instance)
     if record is None:
-        return replace(instance, settings=own, inherited=None)
-    settings = {name: value for name, value in record.settings.items() if name not in own}
+        return replace(instance, settings=explicit, inherited=None)
+    settings = {name: value for name, value in record.settings.items() if name not in explicit}
     if not instance.data_from:  # the data still needs its packages, and pg_rewind the hints
         settings = {name: value for name, value in settings.items() if name == FOR_REWIND}
         record = replace(record, hba=(), ident=())
@@ -72,4 +80,4 @@ def _inherit(topology: Topology, instance: Instance, record: Inheritance | None)
         settings = {name: value for name, value in settings.items() if name not in for_slots}
     if list_preloaded(instance) and PRELOADED in settings:
         settings[PRELOADED] = ",".join(dict.fromkeys((*split_list(settings[PRELOADED]), *list_preloaded(instance))))
-    return replace(instance, settings=settings | own, inherited=replace(record, settings=settings))
+    return replace(instance, settings=settings | explicit, inherited=replace(record, settings=settings))

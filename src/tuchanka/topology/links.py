@@ -70,6 +70,6 @@ def collect_second_addresses(topology: Topology) -> dict[str, IPv4Address]:
 
 
 def list_rewired(topology: Topology, earlier: Sequence[Topology]) -> list[str]:
-    """Return the machines that stay, and gain or lose their second address."""
-    before = {(machine.name, find_second_address(machine) is None) for was in earlier for machine in was.machines}
+    """Return the machines that have gained or lost their ``client_address`` since an ``earlier`` topology."""
+    before = {(machine.name, find_second_address(machine) is None) for old in earlier for machine in old.machines}
     return [host.name for host in topology.machines if (host.name, find_second_address(host) is not None) in before]

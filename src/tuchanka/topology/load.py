@@ -93,12 +93,10 @@ BMC_PARAMETERS: Mapping[str, str] = {
 
 
 def load(path: Path | None, relative_to: Path | None = None, *, existing: bool = False) -> Topology:
-    """Return the topology in the file, or the built-in one for ``None``.
+    """Return the topology in the file, or the built-in one for ``None``; raise ``TopologyError`` if it is invalid.
 
-    Relative paths in it begin at the folder ``relative_to``, or at the file's own. ``existing``: a lab was built from
-    it or a run recorded with it, so what only new labs may not have is no error.
-
-    Raises TopologyError (one line: file, key, what, hint) for anything that can't be used.
+    Relative paths in it begin at ``relative_to``, or at the file's directory. With ``existing``, the file is that of
+    an existing lab or recorded run, so it may set PostgreSQL parameters that a new topology may not.
     """
     if path is None:
         return parse(default_text(), BUILT_IN)
@@ -172,7 +170,7 @@ def read(path: Path) -> str:
 
 
 def _first(source: str, found: tuple[Problem, ...]) -> TopologyError:
-    """Return an error that reports the first problem in the file ``source``, and counts the others."""
+    """Return an error that reports the first problem ``found`` in the file ``source``, and counts the others."""
     more = len(found) - 1
     rest = f" (and {more} more {'problem' if more == 1 else 'problems'})" if more else ""
     return TopologyError(found[0].what, where=f"{source}: {found[0].where}", hint=found[0].hint + rest)
@@ -201,10 +199,14 @@ def _contradictions(model: Table) -> Iterator[Problem]:
             if (first := next(other for other in numbers if numbers[other] == numbers[node])) != node:
                 key = dotted(("clusters", name, "nodes", node, "number"))
                 yield Problem(key, f"{first} also has the number {numbers[node]}", "use an unused number")
-        for instance, kept in cluster.instances.items():
+        for instance, instance_table in cluster.instances.items():
             key = dotted(("clusters", name, "instances", instance))
-            yield from _instance_contradictions(key, cluster, kept)
-            yield from check_proxy_hosts(f"{key}.proxy", model, cluster, kept.proxy) if kept.proxy else ()
+            yield from _instance_contradictions(key, cluster, instance_table)
+            yield from (
+                check_proxy_hosts(f"{key}.proxy", model, cluster, instance_table.proxy)
+                if instance_table.proxy
+                else ()
+            )
 
 
 def _of_lab(model: Table) -> Iterator[Problem]:
@@ -247,14 +249,17 @@ def _of_servers(model: Table) -> Iterator[Problem]:
 
 
 def _of_keys(value: Any, barred: Words, needed: Words, path: tuple[str | int, ...] = ()) -> Iterator[Problem]:
-    """Yield the barred keys that are there, and the needed ones that aren't, in a table and below it."""
+    """Yield a problem for each ``barred`` key that is set, and each ``needed`` key that is not, in nested tables.
+
+    Both map a key's name or dotted path to (message, hint). ``path`` is the key path of ``value``.
+    """
     if isinstance(value, dict | list):
         for key, inner in value.items() if isinstance(value, dict) else enumerate(value):
             yield from _of_keys(inner, barred, needed, (*path, key))
     for name, inner in value if isinstance(value, Table) else ():
         keys = barred if inner else needed
-        if words := keys.get(name) or keys.get(dotted((*path, name))):
-            yield Problem(dotted((*path, name)), *words)
+        if message := keys.get(name) or keys.get(dotted((*path, name))):
+            yield Problem(dotted((*path, name)), *message)
         else:
             yield from _of_keys(inner, barred, needed, (*path, name))
 
@@ -268,11 +273,13 @@ def _numbers(cluster: Table) -> dict[str, int]:
 
 
 def _site(model: Table, site: str, key: str) -> Iterator[Problem]:
+    """Yield a problem at ``key`` if the topology file declares sites, and ``site`` is not among them."""
     if model.sites and site not in model.sites:
         yield Problem(key, f"there is no site {shown(site)}", f"choose from: {', '.join(model.sites)}")
 
 
 def _instance_contradictions(key: str, cluster: Table, instance: Table) -> Iterator[Problem]:
+    """Yield the errors in the instance table at ``key``: unknown or duplicate nodes, and invalid pg_cron jobs."""
     nodes = list(cluster.nodes) if instance.nodes is None else instance.nodes
     for index, node in enumerate(nodes):
         if node not in cluster.nodes:
@@ -334,10 +341,10 @@ def _fencing_contradictions(key: str, cluster: Table, model: Table) -> Iterator[
         if fencing.devices:
             yield Problem(f"{key}.devices", "no fencing level uses a device", 'set levels = ["device", "watchdog"]')
         return
-    for node, its in cluster.nodes.items():
-        if node in fencing.devices and its.bmc is not None:
+    for node, table in cluster.nodes.items():
+        if node in fencing.devices and table.bmc is not None:
             yield Problem(f"{key}.devices.{node}", "the node also has a simulated BMC", "remove one of the two keys")
-        if node not in fencing.devices and its.bmc is None and model.provider != SERVERS:  # there it is a finding
+        if node not in fencing.devices and table.bmc is None and model.provider != SERVERS:  # there it is a finding
             what = f"no device can fence {node}"
             yield Problem(f"{key}.levels", what, f"give the node a bmc, or add [{key}.devices.{node}]")
 
@@ -405,6 +412,7 @@ def _derive_sites(model: Table) -> tuple[Site, ...]:
 
 
 def _build_notify(notify: Table, folder: Path) -> Notify:
+    """Build the alert receivers from the validated table ``[notify]``; relative paths begin at ``folder``."""
     receivers = tuple(
         _build(table, name=name, **_files(folder, {"url_file": table.url_file, "secret_file": table.secret_file}))
         for name, table in sorted(notify.receivers.items())
@@ -413,6 +421,7 @@ def _build_notify(notify: Table, folder: Path) -> Notify:
 
 
 def _cluster(name: str, cluster: Table, model: Table, folder: Path) -> Cluster:
+    """Build a ``Cluster`` from its table in the file ``model``, with defaults; relative paths begin at ``folder``."""
     defaults = ClusterDefaults(model, cluster)
     instances = tuple(
         _build(
@@ -440,7 +449,7 @@ def _cluster(name: str, cluster: Table, model: Table, folder: Path) -> Cluster:
         _build(cluster.nodes[node], name=node, number=number) for node, number in _numbers(cluster).items()
     )
     is_deployed_to_servers = model.provider == SERVERS and model.network is not None
-    made: Cluster = _build(
+    built: Cluster = _build(
         cluster,
         name=name,
         nodes=nodes,
@@ -452,64 +461,71 @@ def _cluster(name: str, cluster: Table, model: Table, folder: Path) -> Cluster:
         replicas=tuple(_build(table, name=replica) for replica, table in sorted(cluster.replicas.items())),
         reset_factor=UNMEASURED_FACTOR if is_deployed_to_servers else model.limits.watchdog_factor,
     )
-    return made
+    return built
 
 
 def _file(folder: Path, name: str | None) -> str | None:
+    """Return the absolute path of the file ``name``, which may begin with ``~/`` or be relative to ``folder``."""
     return None if name is None else str((folder / expand_home(name)).absolute())
 
 
 def _files(folder: Path, names: Mapping[str, str]) -> dict[str, str | None]:
+    """Return key → absolute path, given key → file name relative to ``folder``."""
     return {key: _file(folder, name) for key, name in names.items()}
 
 
 def _fencing(cluster: Table, model: Table, folder: Path) -> Fencing:
     """Return how the cluster's nodes are fenced; password files are looked for from ``folder``."""
-    asked = cluster.fencing
+    table = cluster.fencing
     if not traits_of(cluster.stack).fences:
         return Fencing(())
-    if "device" not in asked.levels:
-        return Fencing(tuple(asked.levels))
-    switched = [name for name, node in cluster.nodes.items() if node.bmc or name in asked.devices]
-    devices = tuple(_device(name, cluster, model, folder) for name in switched)
-    return Fencing(tuple(asked.levels), devices)
+    if "device" not in table.levels:
+        return Fencing(tuple(table.levels))
+    with_device = [name for name, node in cluster.nodes.items() if node.bmc or name in table.devices]
+    devices = tuple(_device(name, cluster, model, folder) for name in with_device)
+    return Fencing(tuple(table.levels), devices)
 
 
 def _device(node: str, cluster: Table, model: Table, folder: Path) -> FencingDevice:
     """Return a node's fencing device: the configured one, or else the lab's simulated BMC."""
-    its = cluster.fencing.devices.get(node)
-    if its is None:
+    configured = cluster.fencing.devices.get(node)
+    if configured is None:
         return FencingDevice(node, BMC_AGENT, {"ip": str(cluster.nodes[node].bmc), **BMC_PARAMETERS}, bmc=True)
-    if (model.provider, its.agent) == ("libvirt", HYPERVISOR_AGENT) and "ip" not in its.parameters:
+    if (model.provider, configured.agent) == ("libvirt", HYPERVISOR_AGENT) and "ip" not in configured.parameters:
         # The lab's libvirt forgets a machine that is off.
         login = {"ip": str(model.network.host), "username": HYPERVISOR_LOGIN + node, "missing_as_off": "1"}
-        return FencingDevice(node, its.agent, {**login, "plug": node, **its.parameters}, bmc=True)
+        return FencingDevice(node, configured.agent, {**login, "plug": node, **configured.parameters}, bmc=True)
     return FencingDevice(
-        node, its.agent, dict(its.parameters), _file(folder, its.password_file), resource=its.resource
+        node,
+        configured.agent,
+        dict(configured.parameters),
+        _file(folder, configured.password_file),
+        resource=configured.resource,
     )
 
 
 def _archive(model: Table, folder: Path) -> Archive | None:
-    asked = model.archive
-    if asked is None:
+    """Build the ``Archive`` from the file's ``[archive]``, if it has one; relative paths begin at ``folder``."""
+    configured = model.archive
+    if configured is None:
         return None
 
     def locate_files(table: Table) -> dict[str, str | None]:
         return _files(folder, {key: getattr(table, key) for key in FILE_KEYS})
 
-    full_s, differential_s = derive_backup_intervals(asked)
-    made: Archive = _build(
-        asked,
+    full_s, differential_s = derive_backup_intervals(configured)
+    archive: Archive = _build(
+        configured,
         full_s=full_s,
         differential_s=differential_s,
-        host=asked.host and asked.host.partition(":")[0],
-        backup_from="primary" if asked.host else asked.backup_from,
-        second=asked.second
-        and _build(asked.second, **resolve_place(model, asked.second), **locate_files(asked.second)),
-        **resolve_place(model, asked, asked.host),
-        **locate_files(asked),
+        host=configured.host and configured.host.partition(":")[0],
+        backup_from="primary" if configured.host else configured.backup_from,
+        second=configured.second
+        and _build(configured.second, **resolve_place(model, configured.second), **locate_files(configured.second)),
+        **resolve_place(model, configured, configured.host),
+        **locate_files(configured),
     )
-    return made
+    return archive
 
 
 def _directory(model: Table, folder: Path) -> Directory | None:

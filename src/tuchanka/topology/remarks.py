@@ -28,7 +28,7 @@ def describe_fallback(key: str, stack: str, *, standby_s: float, primary_s: floa
 
 
 def advise_synchronous(instance: Instance) -> str:
-    """Return what makes an asynchronous instance synchronous."""
+    """Return the advice on how to make an instance synchronous; it differs for an adopted one (``found``)."""
     return "configure synchronous replication" if instance.found else "remove synchronous = false"
 
 

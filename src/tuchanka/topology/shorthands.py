@@ -8,7 +8,10 @@ PGBOUNCER_KEYS = {"pool_mode": "pooling", "default_pool_size": "pool_size", "lis
 
 
 def expand_shorthands(document: dict[str, Any]) -> dict[str, Any]:
-    """Change the document in place, and return it. Malformed tables are left to the validation."""
+    """Expand the short forms in a parsed topology file in place, such as a VIP as a bare address, and return it.
+
+    Malformed tables are left to the validation.
+    """
     for _, cluster in _list_tables(document.get("clusters")):
         for name, instance in _list_tables(cluster.get("instances")):
             _name_vips(instance, name.replace("_", "-").strip("-"))
@@ -20,7 +23,7 @@ def expand_shorthands(document: dict[str, Any]) -> dict[str, Any]:
 
 
 def declare_shorthands(definitions: dict[str, Any]) -> None:
-    """Add the same shorthands to the definitions of the JSON Schema."""
+    """Change the topology's JSON Schema ``definitions`` to allow the short forms, such as a VIP as a bare address."""
     vip, proxy = definitions["VipInput"], definitions["ProxyInput"]["properties"]
     vip |= {"type": ["object", "string"], "pattern": vip["properties"]["address"]["pattern"]}
     definitions["SynchronousInput"]["type"] = ["object", "boolean"]
@@ -28,12 +31,16 @@ def declare_shorthands(definitions: dict[str, Any]) -> None:
 
 
 def _list_tables(parent: object) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yield the name and content of each subtable of a parsed TOML table; nothing if ``parent`` is no table."""
     if isinstance(parent, dict):
         yield from ((name, table) for name, table in parent.items() if isinstance(table, dict))
 
 
 def _name_vips(instance: dict[str, Any], name: str) -> None:
-    """A standby's VIP is named by its address, so that removing one VIP renames no other."""
+    """Turn an instance's VIPs that are bare addresses into tables, in place, with names derived from ``name``.
+
+    A standby's VIP is named by its address, so that removing one VIP renames no other.
+    """
     if isinstance(vip := instance.get("primary_vip"), str):
         instance["primary_vip"] = {"name": name, "address": vip}
     if isinstance(vips := instance.get("standby_vips"), list):
@@ -43,6 +50,7 @@ def _name_vips(instance: dict[str, Any], name: str) -> None:
 
 
 def _rename_pgbouncer_keys(proxy: dict[str, Any]) -> None:
+    """Move PgBouncer's own parameter names in a proxy table to the topology's keys for them, unless those are set."""
     for table in (proxy, proxy.get("settings")):
         for parameter, key in PGBOUNCER_KEYS.items():
             if isinstance(table, dict) and parameter in table and key not in proxy:

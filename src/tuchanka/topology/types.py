@@ -146,7 +146,7 @@ class Cluster:
 
     @property
     def witness_votes(self) -> int:
-        """The number of votes of the cluster's quorum device; 0 without a witness."""
+        """The votes of the cluster's quorum device: 1, or as ``found`` in an adopted cluster; 0 without a witness."""
         return self.witness * (self.found.witness_votes if self.found else 1)
 
     @property
@@ -331,7 +331,7 @@ class Topology:
         return tuple(replica for cluster in self.clusters for replica in cluster.replicas)
 
     def is_replica(self, name: str) -> bool:
-        """Say whether the machine is a replica."""
+        """Say whether the machine is a replica: a standby outside the failover set, which has no vote."""
         return any(replica.name == name for replica in self.replicas)
 
     def find_replica(self, name: str) -> tuple[Cluster, Replica]:

@@ -210,6 +210,7 @@ def _address(value: object) -> IPv4Address:
 
 
 def _subnet(value: object, longest: int = 29) -> IPv4Network:
+    """Parse an IPv4 network for machines, with a prefix length from 8 to ``longest``, or raise ``ValueError``."""
     text = require_text(value)
     try:
         network = IPv4Network(text, strict=False)
@@ -236,6 +237,7 @@ def _size(value: object) -> int:
 
 
 def _bytes(value: object) -> int:
+    """Return the bytes of a size such as "512MiB", or raise ``ValueError(what, hint)``."""
     match = _SIZE.fullmatch(require_text(value))
     if not match:
         raise ValueError("isn't a size", 'use a whole number with its unit, such as "512MiB" or "1GiB"')
@@ -243,6 +245,7 @@ def _bytes(value: object) -> int:
 
 
 def _limit(value: object) -> str:
+    """Return a percentage unchanged, or a size such as "1GiB" as its bytes in decimal; else raise ``ValueError``."""
     text = require_text(value)
     if _PERCENT.fullmatch(text):
         return text
@@ -253,6 +256,7 @@ def _limit(value: object) -> str:
 
 
 def _agent_parameter(value: object) -> str:
+    """Return the name of a fence agent's parameter; raise ``ValueError`` if it is invalid, secret or reserved."""
     text = require_text(value)
     if not _AGENT_PARAMETER.fullmatch(text):
         raise ValueError(
@@ -292,18 +296,19 @@ def _parameter_name(value: object) -> str:
 
 
 def controlled(name: str) -> bool:
-    """Say whether no topology may set the parameter."""
+    """Say whether tuchanka manages the PostgreSQL parameter itself, so that a topology may not set it."""
     return name in CONTROLLED or name.startswith("recovery_target")
 
 
 def advise_on_controlled(name: str) -> str:
-    """Return what to write instead of a controlled parameter."""
+    """Return the hint for a user who has set a PostgreSQL parameter that tuchanka manages itself."""
     if name in _SET_BY_KEY:
         return f"remove the parameter, and use {_SET_BY_KEY[name]}"
     return "remove the parameter, because tuchanka derives it from the topology"
 
 
 def _parameter(value: object, info: ValidationInfo) -> str:
+    """Return a valid PostgreSQL parameter name; refuse one that tuchanka manages, except in an existing lab."""
     text = _parameter_name(value)
     # What an existing lab was built from was fine for the version that built it.
     if controlled(text) and not (info.context or {}).get(EXISTING):
@@ -312,6 +317,7 @@ def _parameter(value: object, info: ValidationInfo) -> str:
 
 
 def _parameter_value(value: object) -> str:
+    """Return a TOML scalar as the value of a PostgreSQL parameter; raise ``ValueError`` if it is unsafe to write."""
     if isinstance(value, bool):
         return "on" if value else "off"
     if isinstance(value, int) and abs(value) < 2**63:
@@ -329,7 +335,7 @@ def _parameter_value(value: object) -> str:
 
 
 def is_setting(name: str, value: str) -> bool:
-    """Say whether the ``settings`` of an adopted instance can have the parameter."""
+    """Say whether this PostgreSQL parameter and value may be copied into an adopted instance's ``settings``."""
     try:
         _parameter_value(value)
         return not controlled(_parameter_name(name)) and name not in {*LOG_FILES, "lc_messages"}
@@ -338,7 +344,7 @@ def is_setting(name: str, value: str) -> bool:
 
 
 def is_agent_parameter(name: str, value: str) -> bool:
-    """Say whether a fencing device's ``parameters`` can have it."""
+    """Say whether a topology accepts this name and value as a parameter of a fence agent."""
     try:
         return bool(_agent_parameter(name) and _agent_value(value))
     except ValueError:
@@ -354,7 +360,7 @@ def _ssh_key(value: object) -> str:
 
 
 def _words(value: object) -> str:
-    """Return a text for people with letters and their accents as one, and every kind of space as a plain one."""
+    """Return a string value in Unicode NFC, with each run of whitespace replaced by one space."""
     return " ".join(unicodedata.normalize("NFC", require_text(value)).split())
 
 
@@ -389,9 +395,9 @@ def expand_home(name: str) -> Path:
 
 
 def _like(*patterns: re.Pattern[str], **more: object) -> WithJsonSchema:
-    """Describe a string for editors: it matches each of the patterns as a whole."""
-    found = [{"pattern": f"^({pattern.pattern})$"} for pattern in patterns]
-    return WithJsonSchema({"type": "string", **(found[0] if len(found) == 1 else {"allOf": found}), **more})
+    """Return the JSON Schema annotation of a string that matches all ``patterns`` fully, with ``more`` keywords."""
+    rules = [{"pattern": f"^({pattern.pattern})$"} for pattern in patterns]
+    return WithJsonSchema({"type": "string", **(rules[0] if len(rules) == 1 else {"allOf": rules}), **more})
 
 
 TopologyName = Annotated[str, Matching(_TOPOLOGY_NAME, "isn't a valid name for a deployment", _NAME)]
@@ -553,6 +559,7 @@ TAKEN_PORTS = {2224: "pcsd", 3121: "pacemaker_remoted", 5403: "corosync-qnetd"}
 
 
 def _port(value: int) -> int:
+    """Return the port, or raise ``ValueError(what, hint)`` if a cluster daemon uses it."""
     if value in TAKEN_PORTS:
         raise ValueError(f"belongs to {TAKEN_PORTS[value]}", "use another port, such as 5432")
     return value
