@@ -75,6 +75,7 @@ async def update_witness(servers: Servers, name: str, progress: Progress) -> Ste
 
 
 async def _find_primary(servers: Servers, cluster: Cluster) -> str:
+    """Return the node with the primary of the cluster's first instance, or raise ``DeploymentError``."""
     instance = cluster.instances[0]
     primary = primary_of(await stack_of(cluster).read_roles(servers, cluster, instance))
     if primary is None:
@@ -83,4 +84,5 @@ async def _find_primary(servers: Servers, cluster: Cluster) -> str:
 
 
 def _expect_gaps(cluster: Cluster, gaps: Mapping[str, Gap]) -> dict[str, Gap | None]:
+    """Return instance → its measured outage for each instance of the cluster; ``None`` where ``gaps`` has none."""
     return {instance.name: gaps.get(instance.name) for instance in cluster.instances}

@@ -39,6 +39,7 @@ class Consumer:
     """Collects the numbers of one heartbeat run."""
 
     def __init__(self, deployment: Deployment, instance: Instance, run: str) -> None:
+        """Prepare to collect the sequence numbers of the test writes of ``run`` from a logical slot."""
         self._deployment, self._instance = deployment, instance
         self._beat = re.compile(rf"run\[text\]:'{re.escape(run)}' seq\[bigint\]:(\d+)")
         self._confirmed = "0/0"
@@ -62,14 +63,14 @@ class Consumer:
         await self.execute(node, DROP)
 
     async def read(self, node: str) -> None:
-        """Receive the new rows, if the node has a primary."""
+        """If the node is a primary, decode the slot's new test rows, and add their numbers to ``received``."""
         output = await self.execute(node, READ.format(slot=SLOT, confirmed=self._confirmed))
         self.received.update(map(int, self._beat.findall(output)))
         if output:
             self._confirmed = output.split()[-1]
 
     async def follow(self, node: str) -> None:
-        """Read from a node until the task is cancelled."""
+        """Poll the logical slot on a node until the task is cancelled, ignoring connection failures and timeouts."""
         while True:
             with suppress(MachineError, DeadlineExceeded):  # the fault's doing; the last read reports what remains
                 await self.read(node)
@@ -85,7 +86,9 @@ async def capture_changes(
     trial: int,
     add: Callable[[ChangesCaptured], None],
 ) -> AsyncIterator[None]:
-    """Consume from a synchronized slot while the block runs, and record what has arrived.
+    """Read the test writes of ``run`` from a logical failover slot during the block, as a CDC client would.
+
+    Afterwards, ``add`` gets an event with the sequence numbers that have arrived, and the slot is dropped.
 
     Raises:
         DeploymentError: the standbys did not synchronize the slot.

@@ -86,6 +86,7 @@ def _parse(line: str) -> dict[str, Any] | None:
 
 
 def _stamp(entry: dict[str, Any]) -> clocks.Stamp:
+    """Return a journal entry's boot ID, and its monotonic, wall-clock and sender's times in seconds."""
     sent = entry.get("_SOURCE_REALTIME_TIMESTAMP")
     return clocks.Stamp(
         entry["_BOOT_ID"],
@@ -96,6 +97,7 @@ def _stamp(entry: dict[str, Any]) -> clocks.Stamp:
 
 
 def _is_of_interest(entry: dict[str, Any]) -> bool:
+    """Say whether a journal entry has a text message from a program that takes part in a failover."""
     unit, message = entry.get("SYSLOG_IDENTIFIER"), entry.get("MESSAGE")
     return isinstance(unit, str) and isinstance(message, str) and UNITS.fullmatch(unit) is not None
 
@@ -240,14 +242,20 @@ Add = Callable[[AlarmsSeen], None]
 
 
 async def alarms_raised(deployment: Deployment, cluster: Cluster, trial: int, add: Add) -> None:
-    """Poll until alarms are active exactly if the cluster has problems, or time out; ``add`` the last sample."""
+    """Wait until the cluster has active alarms exactly if it has problems, or for ``RAISED_S`` seconds at most.
+
+    The last sample of both is passed to ``add``, as an event of the fault test with the number ``trial``.
+    """
     await _look_at_alarms(
         deployment, cluster, trial, add, lambda seen: bool(seen.alarms) == bool(seen.wrong), RAISED_S
     )
 
 
 async def alarms_closed(deployment: Deployment, cluster: Cluster, trial: int, add: Add) -> None:
-    """Poll until the cluster has neither alarms nor problems, or time out; ``add`` the last sample."""
+    """Wait until the cluster has neither alarms nor problems, or for ``CLOSED_S`` seconds at most.
+
+    The last sample of both is passed to ``add``, as an event of the fault test with the number ``trial``.
+    """
     await _look_at_alarms(deployment, cluster, trial, add, lambda seen: not seen.alarms and not seen.wrong, CLOSED_S)
 
 
@@ -307,6 +315,7 @@ async def _of_machine(machine: Node, folder: Path, commands: Mapping[str, str]) 
 
 
 async def _ask(machine: Node, file: Path, command: str) -> None:
+    """Run a shell command on the machine, and save its output, or why it could not run, in the local ``file``."""
     try:
         done = await machine.run(["sh", "-c", f"exec 2>&1; {command}"], timeout=ASK_S, check=False)
     except (MachineError, DeadlineExceeded) as error:

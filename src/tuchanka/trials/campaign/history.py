@@ -25,7 +25,7 @@ def stream_history(path: Path) -> Iterator[Event]:
 
 
 def load_history(path: Path) -> list[Event]:
-    """Return all events of ``stream_history``."""
+    """Return all events in a run's history file; raise ``InputError`` if it is unreadable, or no history."""
     return list(stream_history(path))
 
 
@@ -57,6 +57,7 @@ class History:
     """
 
     def __init__(self, path: Path) -> None:
+        """Load the events in ``path``, and open that file for appending; an unfinished last line is cut off."""
         path.parent.mkdir(parents=True, exist_ok=True)
         self.path = path
         self.events: list[Event] = load_history(path) if path.exists() else []

@@ -54,7 +54,7 @@ class HabitSwitch:
     lead_s: float = 0.0
 
     async def start(self) -> None:
-        """Start the habits, and return when the fault is due."""
+        """Start the trial's background SQL workloads (habits), if any, and let them run until the fault is due."""
         if self.runner:
             with self.progress.step("habits", f"{len(self.runner.habits)} for {self.lead_s:.0f} s"):
                 await self.runner.start()
@@ -62,13 +62,16 @@ class HabitSwitch:
                 await self.runner.wait_for_backlog()
 
     async def stop(self) -> None:
-        """End the habits' rounds; safe to repeat."""
+        """Stop the trial's background SQL workloads (habits), if any; safe to repeat."""
         if self.runner:
             await self.runner.stop()
 
 
 def find_site(deployment: Deployment, cluster: Cluster, instance: Instance) -> LoadSite:
-    """Return where the instance's load runs. The publisher is on the witness, with a port for each cluster."""
+    """Return the servers, role and directory that an instance's test load may use.
+
+    If the cluster has a witness, a logical replication publisher can run there, on a port for this cluster.
+    """
     topology, paths, publisher = deployment.topology, instance.paths, None
     if cluster.witness and topology.witness:
         port = FIRST_PUBLISHER_PORT + topology.clusters.index(cluster)
@@ -89,7 +92,7 @@ def find_site(deployment: Deployment, cluster: Cluster, instance: Instance) -> L
 
 
 async def remove_leftovers(deployment: Deployment, cluster: Cluster) -> None:
-    """Remove the loads of failed or killed trials. An instance without a primary keeps its load for now."""
+    """Drop the test load's objects that failed or killed trials have left, on each instance that has a primary."""
     for instance in cluster.instances:
         if has_mark(deployment, MARK, instance.name) and (
             primary := primary_of(await stack_of(cluster).read_roles(deployment, cluster, instance))
@@ -109,9 +112,10 @@ async def loaded(
     progress: Progress,
     habits: TrialHabits | None = None,
 ) -> AsyncIterator[HabitSwitch]:
-    """Keep the load on as long as the block runs; nothing where none was asked for.
+    """Run a background ``load`` on the instance during the block, then count its commits and remove its data.
 
-    If the block fails, the load's objects stay until ``remove_leftovers``.
+    ``None`` runs nothing. The block gets a switch to start ``habits``: further SQL workloads, whose invariants are
+    checked afterwards. Result events go to ``add``. If the block fails, the data stays until ``remove_leftovers``.
     """
     runner: HabitRunner | None = None
     if load is None:
@@ -140,8 +144,8 @@ async def loaded(
     async def count(primary: str) -> LoadCounted:
         machine = deployment.machine(primary)
         there = (await psql(machine, instance.port, schema.IS_THERE)).stdout.strip()
-        found = await query_ranges(machine, instance.port, schema.FOUND, schema.DATABASE) if there else []
-        return LoadCounted(time.monotonic(), trial, instance.name, primary, found)
+        ranges = await query_ranges(machine, instance.port, schema.FOUND, schema.DATABASE) if there else []
+        return LoadCounted(time.monotonic(), trial, instance.name, primary, ranges)
 
     async def remove(primary: str) -> None:
         await remove_load(site, primary)
@@ -176,6 +180,10 @@ async def loaded(
 async def _choose_habits(
     deployment: Deployment, site: LoadSite, primary: str, load: Load, habits: TrialHabits, trial: int
 ) -> HabitsChosen:
+    """Return the event that says which of the drawn habits (background SQL workloads) this instance can run.
+
+    It has the invariant that each must keep, why the others are left out, and the size of their tables.
+    """
     ((prepared, wal_level, buffer_bytes),) = await site.servers[primary].ask(SETTINGS)
     conditions = Conditions(
         int(prepared),

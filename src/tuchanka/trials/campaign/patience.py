@@ -68,9 +68,11 @@ async def interrupt_all(
     folder: Path,
     progress: Progress,
 ) -> None:
-    """Interrupt the primary ``count`` times, and record each result; skip those already recorded in ``folder``.
+    """Pause, disconnect or stall the primary ``count`` times, for random durations, and append each result to a file.
 
-    ``load`` only keeps the cluster busy. A missing primary or a failed repair raises ``DeadlineExceeded``.
+    A result says whether a failover or reset followed, and the longest time without a write (``away``). Those already
+    in ``folder`` are skipped. ``load`` only keeps the cluster busy. A missing primary or a failed repair raises
+    ``DeadlineExceeded``.
     """
     done = len(kept(folder))
     await bring_up(lab, cluster, progress)
@@ -80,8 +82,8 @@ async def interrupt_all(
         if isinstance(event, Write) and event.outcome == "acknowledged":
             acknowledged.append(event.t)
 
-    beats = configure(lab, [(cluster, instance)])
-    async with loaded(lab, cluster, instance, load, 0, lambda _: None, progress), recording(lab, beats, take):
+    writer_config = configure(lab, [(cluster, instance)])
+    async with loaded(lab, cluster, instance, load, 0, lambda _: None, progress), recording(lab, writer_config, take):
         for number, (kind, seconds) in enumerate(drawn(seed, count, kinds), 1):
             if number <= done:
                 continue
@@ -126,6 +128,7 @@ async def _interrupted(machine: Machine, kind: Kind, seconds: float) -> float:
 
 
 async def _without_storage(machine: Machine, seconds: float) -> float:
+    """Hang the machine's disk for ``seconds``, and return how long it actually hung."""
     if not isinstance(machine, DiskHang):
         raise DeploymentError(
             "this provider can't make a disk hang", where=machine.name, hint="choose another --kind"
@@ -139,6 +142,8 @@ async def _without_storage(machine: Machine, seconds: float) -> float:
 
 
 async def _primary(lab: Lab, cluster: Cluster, instance: Instance) -> str:
+    """Wait until the instance has a primary, and return its node."""
+
     async def found() -> str | None:
         return primary_of(await stack_of(cluster).read_roles(lab, cluster, instance))
 

@@ -34,7 +34,7 @@ class Writer:
     cancelled: int = 0
 
     def note(self, event: Event) -> None:
-        """Take in an event of the writer's process."""
+        """Record when a write of the test client was acknowledged, or count it if its commit wait was cancelled."""
         if isinstance(event, Write) and event.outcome == "acknowledged":
             self.acknowledged[event.seq] = event.t
         if isinstance(event, Write) and event.outcome == "warned":
@@ -45,10 +45,10 @@ class Writer:
         acknowledged = to_ranges(sorted(self.acknowledged))
 
         async def count(primary: str) -> int:
-            found = await count_commits(
+            stored = await count_commits(
                 self.deployment, self.cluster, self.instance, primary=primary, run=self.run, trial=0, up_to=0
             )
-            return length(find_lost(acknowledged, found.ranges))
+            return length(find_lost(acknowledged, stored.ranges))
 
         return await ask_primary(self.deployment, self.cluster, self.instance, count, what="to count commits on")
 
@@ -57,7 +57,7 @@ class Writer:
 async def write_to(
     deployment: Deployment, cluster: Cluster, instance: Instance, address: object, rate: float = RATE
 ) -> AsyncIterator[Writer]:
-    """Write to the server at this address as long as the block runs."""
+    """Run a test client that writes ``rate`` rows a second directly to ``address``; yield its record of commits."""
     config = configure(deployment, [(cluster, instance)], rate=rate)
     direct = replace(config.instances[0], proxy_port=0, is_pooled=False, vip="")
     pinned = replace(direct, primary=str(address), readers=(), probes=(), attributes="any")
@@ -75,7 +75,10 @@ async def pin_writer(
     trial: int,
     add: Callable[[Event], None],
 ) -> AsyncIterator[None]:
-    """Write to a node as long as the block runs, and record what is left of that; nothing without a node."""
+    """Write directly to ``node`` during the block, then ``add`` an event with the acknowledged writes that were lost.
+
+    Nothing is done if ``node`` is ``None``.
+    """
     if node is None:
         yield
         return
@@ -89,7 +92,7 @@ async def pin_writer(
 async def run_cancelling_client(
     deployment: Deployment, cluster: Cluster, instance: Instance, trial: int, add: Callable[[Event], None]
 ) -> AsyncIterator[None]:
-    """Run a ``CancellingWriter`` through the instance's endpoint during the block, and then count its rows."""
+    """During the block, run a client that cancels its slow commits; then ``add`` an event with its lost writes."""
     config = configure(deployment, [(cluster, instance)], rate=RATE)
     cancelling = replace(config.instances[0], readers=(), probes=(), vip="", cancels=True)
     writer = Writer(deployment, cluster, instance, config.run)

@@ -36,47 +36,52 @@ def promises(
     primary: str | None,
     services: Mapping[str, str] = NONE,
 ) -> dict[str, str]:
-    """Return check → promise, for ``TrialStarted.promises``.
+    """Return check name → the guarantee, as a sentence, that a trial of this fault on the instance must verify.
 
-    ``broken`` are the machines that the fault's target stands for, ``primary`` the node with the instance's primary,
-    ``services`` what the services promise besides. What the fault's page exempts isn't promised, nor what settings
-    give up, whether or not their owner has accepted that.
+    ``broken`` are the machines that the fault hits, and ``primary`` is the primary's node. ``services`` are further
+    checks, such as the archive's. Checks that the fault exempts are left out, as are those that the instance's
+    settings make impossible, whether or not the user has accepted that.
     """
-    found = {one.name: one.promise for one in EXAMINERS if one.always} | {"alarms": BY_NAME["alarms"]}
+    checks = {check.name: check.promise for check in EXAMINERS if check.always} | {"alarms": BY_NAME["alarms"]}
     if not cluster.fencing.watchdog:
-        found.pop("watchdog", None)  # devices alone: no watchdog is asked for
+        checks.pop("watchdog", None)  # devices alone: no watchdog is asked for
     foreign = OF_ONE_STACK.difference(cluster.traits.own_checks)
-    found = {name: promise for name, promise in found.items() if name not in foreign}
+    checks = {name: promise for name, promise in checks.items() if name not in foreign}
     if len(instance.nodes) < 3:
-        found.pop("most advanced", None)  # one standby is no choice
+        checks.pop("most advanced", None)  # one standby is no choice
     if why := keeps_commits(cluster, instance, fault, broken=broken, primary=primary):
-        found["commits"] = f"no acknowledged commit is lost: {why}"
+        checks["commits"] = f"no acknowledged commit is lost: {why}"
         if instance.is_pair and primary and "commits" not in fault.exempt:
-            found["one history"] = BY_NAME["one history"]
+            checks["one history"] = BY_NAME["one history"]
         if instance.synchronous and "commits" not in fault.exempt:
-            found["retries"] = BY_NAME["retries"]
+            checks["retries"] = BY_NAME["retries"]
     replaces_data = fault.name == "upgrade" or bool({"point in time", "lost log"}.intersection(fault.promises))
     if instance.failover_slots and not replaces_data:
-        found["changes"] = BY_NAME["changes"]
+        checks["changes"] = BY_NAME["changes"]
     if cluster.fencing.commit_fence:
-        found = {name: promise for name, promise in found.items() if name not in OF_STOPPED_PRIMARY}
-    if not all(own.has_vip and not own.proxy for own in cluster.instances):
-        found.pop("VIPs", None)  # the heartbeat watches only the VIPs that it uses
+        checks = {name: promise for name, promise in checks.items() if name not in OF_STOPPED_PRIMARY}
+    if not all(sibling.has_vip and not sibling.proxy for sibling in cluster.instances):
+        checks.pop("VIPs", None)  # the heartbeat watches only the VIPs that it uses
     if instance.standby_vips:
-        found["reads in order"] = BY_NAME["reads in order"]
+        checks["reads in order"] = BY_NAME["reads in order"]
         if why := keeps_reads(instance, fault, broken=broken, primary=primary):
-            found["reads stay"] = f"{BY_NAME['reads stay']}: {why}"
+            checks["reads stay"] = f"{BY_NAME['reads stay']}: {why}"
     if fault.scope == "service":
-        found["unhindered"] = BY_NAME["unhindered"]
+        checks["unhindered"] = BY_NAME["unhindered"]
     unattended = ("unattended",) if must_heal_itself(cluster, fault) else ()
-    found |= {name: BY_NAME[name] for name in (*fault.promises, *unattended)}
-    found |= services
-    gone = not_promised(cluster, instance).union(fault.exempt)
-    return {name: found[name] for name in dict.fromkeys((*BY_NAME, *services)) if name in found and name not in gone}
+    checks |= {name: BY_NAME[name] for name in (*fault.promises, *unattended)}
+    checks |= services
+    waived = not_promised(cluster, instance).union(fault.exempt)
+    return {
+        name: checks[name] for name in dict.fromkeys((*BY_NAME, *services)) if name in checks and name not in waived
+    }
 
 
 def must_heal_itself(cluster: Cluster, fault: Fault) -> bool:
-    """Say whether a command after the fault is a failure. Under Pacemaker, asynchronous commits keep a node out."""
+    """Say whether the cluster must recover from the fault without a repair command.
+
+    Under Pacemaker, a node with asynchronous commits doesn't rejoin by itself, unless their loss is accepted.
+    """
     if not cluster.heals_itself or fault.needs_command:
         return False
     may_discard = all(instance.synchronous or instance.accept_loss for instance in cluster.instances)
@@ -84,16 +89,16 @@ def must_heal_itself(cluster: Cluster, fault: Fault) -> bool:
 
 
 def not_promised(cluster: Cluster, instance: Instance) -> frozenset[str]:
-    """Return the checks that no trial of the instance promises, because settings give up what they rest on.
+    """Return the names of the checks that a fault test skips, because PostgreSQL settings forfeit their guarantee.
 
-    A check that judges every instance of the cluster can't be promised where any of them gives that up.
+    A check that covers the whole cluster is skipped if any instance of the cluster forfeits it.
     """
-    others = (_without(one) & OF_CLUSTER for one in cluster.instances if one.name != instance.name)
+    others = (_without(sibling) & OF_CLUSTER for sibling in cluster.instances if sibling.name != instance.name)
     return _without(instance).union(*others)
 
 
 def _without(instance: Instance) -> frozenset[str]:
-    """Return the checks that rest on what the instance's own settings give up."""
+    """Return the names of the checks whose guarantee, such as durability, the instance's own settings forfeit."""
     guarantees = given_up(instance)
     if instance.synchronous is None:
         guarantees -= {"replicated"}  # nothing was promised of it
@@ -103,7 +108,12 @@ def _without(instance: Instance) -> frozenset[str]:
 def keeps_commits(
     cluster: Cluster, instance: Instance, fault: Fault, *, broken: Collection[str], primary: str | None
 ) -> str:
-    """Return why every acknowledged commit must outlive the fault; empty where it need not."""
+    """Return why every acknowledged commit must outlive the fault; empty where it need not.
+
+    ``broken`` are the machines that the fault hits. ``fault.gives_up`` says which copies are lost: those on its
+    "target", the side that loses the quorum, a standby and the primary "in turn", or any in a planned operation ("in
+    order").
+    """
     nodes = set(instance.nodes)
     if instance.synchronous is None or primary is None:
         if fault.gives_up == "in order":

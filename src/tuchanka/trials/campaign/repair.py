@@ -26,7 +26,9 @@ MOST_COMMANDS = 3
 def list_repairs(state: ClusterState, cluster: Cluster) -> Iterator[Words]:
     """Yield the advised commands that repair copies: those of the alarms, the worst first, then those of status."""
     of_alarms = (
-        found.alarm.advice.remedy for found in judge_alarms(measure_clusters([(cluster, state)], {}, {})) if found.on
+        judged.alarm.advice.remedy
+        for judged in judge_alarms(measure_clusters([(cluster, state)], {}, {}))
+        if judged.on
     )
     for remedy in (*of_alarms, *(finding.remedy for finding in list_findings(state, cluster))):
         if remedy[:-1] in {("tuchanka", "restore"), ("tuchanka", "up")}:

@@ -65,13 +65,13 @@ def side_by_side(clusters: int, cores: int | None = None) -> int:
 
 
 async def run_campaign(deployment: Deployment, todo: Todo, history: History, progress: Progress) -> None:
-    """Run the trials; their results are in the history.
+    """Run the fault tests (trials) in ``todo``, the clusters in parallel, and record their results in ``history``.
 
     Raises:
         LossNotConfirmed: drills on servers may lose logical slots or commits; no trial has begun.
         TuchankaError: a cluster could not be brought up, not even from its snapshot; the others went on to the end.
     """
-    names = dict.fromkeys(one.cluster for one in todo.trials)
+    names = dict.fromkeys(trial.cluster for trial in todo.trials)
     clusters = tuple(deployment.topology.cluster(name) for name in names)
     # A command that was killed in the middle of a fault has left it. What is of no concern here is not switched on.
     if isinstance(deployment, Lab):
@@ -108,6 +108,7 @@ class _Slots:
     """Lets so many trials run at once, first come, first served; one that must be alone waits for all others."""
 
     def __init__(self, number: int) -> None:
+        """Allow ``number`` trials to run at once; the lock ``queue`` serves waiting trials in order."""
         self.number = number
         self.free = asyncio.Semaphore(number)
         self.queue = asyncio.Lock()
@@ -133,10 +134,15 @@ class _Campaign:
     def __init__(
         self, deployment: Deployment, todo: Todo, history: History, progress: Progress, clusters: Sequence[Cluster]
     ) -> None:
+        """Prepare to run the fault tests in ``todo``, the clusters in parallel, recording them in ``history``.
+
+        ``given_up`` collects the errors that end a cluster's tests; ``end`` is the monotonic deadline, if there is
+        one.
+        """
         self.deployment, self.todo, self.history, self.progress = deployment, todo, history, progress
         self.parallel = side_by_side(len(clusters))
         self.slots = _Slots(self.parallel)
-        self.undone = {one.number: one for one in todo.trials}
+        self.undone = {trial.number: trial for trial in todo.trials}
         self.failed = False
         self.given_up: list[TuchankaError] = []
         duration_s = todo.options.duration_s

@@ -35,7 +35,10 @@ async def transacting(
     *,
     keeps_all: bool,
 ) -> AsyncIterator[None]:
-    """Keep the transactions running as long as the block runs; nothing where none were asked for."""
+    """Run the transaction workload ``wanted``, if any, during the block; its verdict then goes to ``history``.
+
+    With ``keeps_all``, the trial guarantees every acknowledged commit, so the workload may lose none.
+    """
     if wanted is None:
         yield
         return

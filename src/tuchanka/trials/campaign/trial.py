@@ -125,10 +125,9 @@ class _TrialState:
 
 
 async def run_trial(deployment: Deployment, trial: Trial, history: History, progress: Progress) -> bool:
-    """Run the trial on its healthy cluster and return whether the cluster was healthy at the end.
+    """Run one fault test on a healthy cluster, and return whether the cluster was healthy at the end.
 
-    Whatever keeps the trial from its end is its result, and the fault is healed all the same, also when it is
-    cancelled.
+    A ``TuchankaError`` is recorded in the history as its result. The fault is always undone, even on cancellation.
     """
     predicted = trial.prediction.phases if trial.prediction and trial.target_role == "primary" else ()
     broken = [machine.name for machine in trial.target.machines]
@@ -169,6 +168,7 @@ async def run_trial(deployment: Deployment, trial: Trial, history: History, prog
 
 
 def _promises(deployment: Deployment, trial: Trial) -> dict[str, str]:
+    """Return check name → the guarantee, as a sentence, that this trial must verify on this kind of deployment."""
     promised = promises(
         trial.cluster,
         trial.instance,
@@ -187,13 +187,15 @@ def _promises(deployment: Deployment, trial: Trial) -> dict[str, str]:
 async def _keep_journals(
     deployment: Deployment, trial: Trial, since: float, state: _TrialState, history: History
 ) -> None:
+    """Add the nodes' journal entries since the monotonic time ``since``, and their clock samples, to the history."""
     nodes = deployment.nodes(trial.cluster)
-    found = await together(*(read_journal(node, since, state.clocks[node.name]) for node in nodes))
-    for event in sorted(chain(*(chain(*both) for both in found)), key=lambda one: one.t):
+    journals = await together(*(read_journal(node, since, state.clocks[node.name]) for node in nodes))
+    for event in sorted(chain(*(chain(*parts) for parts in journals)), key=lambda one: one.t):
         history.add(event)
 
 
 async def _heal(trial: Trial, state: _TrialState, progress: Progress) -> None:
+    """Undo the injected fault within a time limit, and set ``state.healed``."""
     with progress.step("heal", trial.target.name):
         await within(HEAL_S, take_back(trial.fault, trial.target), what="the healing")
         state.healed = True
@@ -202,6 +204,7 @@ async def _heal(trial: Trial, state: _TrialState, progress: Progress) -> None:
 def _keep_load(
     deployment: Deployment, trial: Trial, history: History, progress: Progress
 ) -> AbstractAsyncContextManager[HabitSwitch]:
+    """Return the context manager that runs the trial's background load, with a seeded mix of SQL workloads."""
     habits = None
     if trial.load and trial.load.habits:
         mix = draw_mix(trial.load.habits, trial.seed, trial.number)
@@ -210,6 +213,7 @@ def _keep_load(
 
 
 async def _remove_load(deployment: Deployment, trial: Trial, state: _TrialState) -> None:
+    """Drop what is left of the test load; a failure is added to the trial's problems instead of being raised."""
     try:
         await within(HEAL_S, remove_leftovers(deployment, trial.cluster), what="the removal of the load")
     except TuchankaError as error:
@@ -219,6 +223,8 @@ async def _remove_load(deployment: Deployment, trial: Trial, state: _TrialState)
 async def _break_and_repair(
     deployment: Deployment, trial: Trial, state: _TrialState, history: History, progress: Progress
 ) -> None:
+    # Start the test clients, inject the fault, undo it, repair the cluster, and count the commits that survived.
+    # All observations go to ``history``. ``state`` collects the problems, and is marked healthy at the end.
     number, cluster = trial.number, trial.cluster
     await reset_rejoin(deployment, cluster)
     if trial.fault.family == "operations":  # as the operation's own command does
@@ -290,7 +296,10 @@ async def _break_and_repair(
 async def _recover(
     deployment: Deployment, trial: Trial, awaited: Sequence[ServiceWatch], history: History, progress: Progress
 ) -> None:
-    """Repair the cluster unless it heals itself, and wait for the services that are still ``awaited``."""
+    """Wait for the automatic rejoin after a fault, or else repair the cluster; wait for the ``awaited`` instances.
+
+    Those are the instances whose writes and reads had not recovered while the fault lasted.
+    """
     cluster, needs_repair = trial.cluster, True
     if cluster.heals_itself and not trial.fault.needs_command:
         with progress.step("rejoin", cluster.name) as note:
@@ -298,8 +307,8 @@ async def _recover(
         history.add(RejoinAwaited(time.monotonic(), trial.number, problem))
         needs_repair = bool(problem)
         if problem:
-            kept = await keep_evidence(deployment, cluster, history.folder, trial.number, "unrepaired")
-            history.add(EvidenceKept(time.monotonic(), trial.number, kept))
+            directory = await keep_evidence(deployment, cluster, history.folder, trial.number, "unrepaired")
+            history.add(EvidenceKept(time.monotonic(), trial.number, directory))
     what = f"a repaired {cluster.name}"
     repair = [within(REPAIR_S, repair_cluster(deployment, cluster, progress), what=what)] if needs_repair else []
     service = [_service_returns(trial.number, awaited, history, lambda _: None)] if awaited else []
@@ -307,9 +316,10 @@ async def _recover(
 
 
 async def _compare_clocks(machines: Sequence[Node], state: _TrialState) -> None:
-    for one in await together(*map(sample, machines)):
-        if one:
-            state.clocks[one.node].append(one)
+    """Compare the clock of each machine that answers with this host's, and append the samples to ``state.clocks``."""
+    for comparison in await together(*map(sample, machines)):
+        if comparison:
+            state.clocks[comparison.node].append(comparison)
 
 
 async def _break(
@@ -320,7 +330,11 @@ async def _break(
     history: History,
     note: Note,
 ) -> bool:
-    """Inject the fault; return whether the service came back while it lasted."""
+    """Inject the fault, and return whether writes and reads recovered while it lasted.
+
+    A fault that the cluster can't survive is only held for a while. An unexpected timeout is added to
+    ``state.problems``.
+    """
     number, fault, target = trial.number, trial.fault, trial.target
     took_effect = await within(APPLY_S, inject(fault, target), what=f"the injection of {fault.name}")
     history.add(FaultInjected(took_effect, number, fault.name, target.name))
@@ -328,8 +342,8 @@ async def _break(
         await _compare_clocks(target.machines, state)
     if Pause in fault.needs:
         # A machine that is paused can't be asked, and its clocks stop with it.
-        for one in (state.clocks[machine.name] for machine in target.machines):
-            one += [carried(last, took_effect) for last in one[-1:]]
+        for samples in (state.clocks[machine.name] for machine in target.machines):
+            samples += [carried(last, took_effect) for last in samples[-1:]]
     if isinstance(target, Target) and not fault.returns(target):
         hold_s = max(HOLD_S, fault.hold_s)
         note(f"held for {hold_s:g} s")
@@ -342,8 +356,8 @@ async def _break(
     except DeadlineExceeded as error:
         state.problems.append(str(error))
         # Healing will wipe out what can be seen now.
-        kept = await keep_evidence(deployment, trial.cluster, history.folder, number, "unhealed")
-        history.add(EvidenceKept(time.monotonic(), number, kept))
+        directory = await keep_evidence(deployment, trial.cluster, history.folder, number, "unhealed")
+        history.add(EvidenceKept(time.monotonic(), number, directory))
         return False
     return True
 
@@ -351,7 +365,10 @@ async def _break(
 async def _service_returns(
     number: int, watches: Sequence[ServiceWatch], history: History, note: Note, *, quiet_s: float = 0.0
 ) -> None:
-    """Wait until writes and fresh reads of every instance are back and stay, for ``quiet_s`` at least."""
+    """Wait until each watched instance steadily serves writes and fresh reads, and for ``quiet_s`` at least.
+
+    Then record that for the trial ``number``; a timeout raises ``DeadlineExceeded``.
+    """
     began = time.monotonic()
 
     async def back() -> bool:
@@ -377,7 +394,10 @@ async def _count(
     run: str,
     watches: Sequence[ServiceWatch],
 ) -> None:
-    """Count on the primary the beats up to the last whose outcome is known."""
+    """Record in the history which of the test client's writes in ``run`` the instance's primary has.
+
+    Only the writes up to the last one with a known outcome are counted, which ``watches`` tell.
+    """
     up_to = next(watch.beats.settled for watch in watches if watch.instance == instance.name)
 
     async def counted(primary: str) -> CommitsCounted:

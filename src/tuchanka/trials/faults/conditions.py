@@ -10,39 +10,39 @@ from tuchanka.trials.faults.fault import Target
 
 
 def several_sites(cluster: Cluster) -> str:
-    """Return why a cluster can't be split."""
+    """Return why a fault that needs several sites can't be tried on the cluster; empty if it can."""
     return "" if len({node.site for node in cluster.nodes}) > 1 else f"all of {cluster.name} is in one site"
 
 
 def needs_witness(cluster: Cluster) -> str:
-    """Return why a cluster can't lose its witness."""
+    """Return why a fault that needs a witness can't be tried on the cluster; empty if it can."""
     return "" if cluster.witness else f"{cluster.name} has no witness"
 
 
 def needs_standby(cluster: Cluster) -> str:
-    """Return why a cluster has no standby to lose, or to move to."""
+    """Return why a fault that needs a standby can't be tried on the cluster; empty if it can."""
     has_standby = any(len(instance.nodes) > 1 for instance in cluster.instances)
     return "" if has_standby else f"{cluster.name} has no standby"
 
 
 def three_nodes(cluster: Cluster) -> str:
-    """Return why no two nodes of a cluster can have a third that sees both."""
+    """Return why a fault that needs three nodes can't be tried on the cluster; empty if it can."""
     return "" if len(cluster.nodes) > 2 else f"{cluster.name} has no third node"
 
 
 def fenced_by_bmcs(cluster: Cluster) -> str:
-    """Return why no BMC of the lab can fail a cluster."""
+    """Return why a fault of the lab's simulated BMCs can't be tried on the cluster; empty if they fence it."""
     by_bmc = cluster.fencing.device and all(node.bmc for node in cluster.nodes)
     return "" if by_bmc else f"{cluster.name} is not fenced by BMCs of the lab"
 
 
 def fenced_by_one_of_two_bmcs(cluster: Cluster) -> str:
-    """Return why no BMC of a cluster can be taken for another node's."""
+    """Return why a fault that swaps two nodes' BMCs can't be tried on the cluster; empty if it can."""
     return fenced_by_bmcs(cluster) or needs_standby(cluster)
 
 
 def fenced_by_watchdogs(cluster: Cluster) -> str:
-    """Return why it doesn't matter to a cluster whether a watchdog fires."""
+    """Return why a fault of a watchdog can't be tried on the cluster; empty if watchdogs fence it."""
     return "" if cluster.fencing.watchdog else f"{cluster.name} does not use watchdogs"
 
 
@@ -50,7 +50,7 @@ def fenced_by_watchdogs(cluster: Cluster) -> str:
 
 
 def quorate(cluster: Cluster, left: Collection[str], *, witness: bool = True) -> bool:
-    """Say whether these nodes, which see each other, have the quorum.
+    """Say whether the nodes ``left``, which see each other, have quorum; ``witness``: they reach the witness.
 
     The witness has one vote, and gives it to one group of nodes. Of two nodes without a witness each is enough
     (corosync's ``two_node``).
@@ -62,7 +62,10 @@ def quorate(cluster: Cluster, left: Collection[str], *, witness: bool = True) ->
 
 
 def serves(cluster: Cluster, instance: Instance, left: Collection[str], *, witness: bool = True) -> bool:
-    """Say whether these nodes alone can go on: with quorum, a copy, and the standbys that commits wait for."""
+    """Say whether the nodes ``left`` can accept writes: they have quorum, a copy, and enough synchronous standbys.
+
+    ``witness`` says whether they still reach the witness.
+    """
     copies = [node for node in instance.nodes if node in left]
     waited_for = instance.synchronous.count if instance.synchronous and not instance.is_pair else 0
     if cluster.traits.drops_lost_synchronous and not cluster.patroni.keys.get("synchronous_mode_strict"):
@@ -71,7 +74,7 @@ def serves(cluster: Cluster, instance: Instance, left: Collection[str], *, witne
 
 
 def serves_without(target: Target, lost: Collection[str | None]) -> bool:
-    """Say whether the target's instance comes back while these machines are lost."""
+    """Say whether the instance under test should accept writes again while the machines ``lost`` are down."""
     if target.cluster is None or target.instance is None:
         return True
     left = [node.name for node in target.cluster.nodes if node.name not in lost]
@@ -80,10 +83,10 @@ def serves_without(target: Target, lost: Collection[str | None]) -> bool:
 
 
 def survives(target: Target) -> bool:
-    """Say whether the instance comes back while every machine of the target is lost."""
+    """Say whether the instance under test should accept writes again while the fault's target machines are down."""
     return serves_without(target, target.machine_names)
 
 
 def survives_without_device(target: Target) -> bool:
-    """Say the same where no fencing device answers: without a watchdog behind it the others wait for a person."""
+    """Say whether the instance should recover from the target's loss if no fencing device answers: by a watchdog."""
     return survives(target) and (target.cluster is None or target.cluster.fencing.watchdog)

@@ -36,7 +36,7 @@ async def lose_standby(target: Target, cluster: Cluster) -> tuple[str, str]:
 
 
 def others_serve(target: Target) -> bool:
-    """Say whether the cluster serves without its primary and one standby."""
+    """Say whether the instance under test should accept writes again after losing its primary and one standby."""
     standbys = [node for node in target.instance.nodes if node != target.primary] if target.instance else []
     return serves_without(target, [target.primary, *standbys[:1]])
 
@@ -46,7 +46,7 @@ INTO_RESTORE_S = 1.0
 
 
 async def primary_during_restore(target: Target) -> float:
-    """Lose a standby, begin to restore it, and cut the primary's power meanwhile; returns when that went."""
+    """Power a standby off, begin to repair it, and power the primary off meanwhile; return that monotonic time."""
     (cluster,) = target.clusters
     standby, primary = await lose_standby(target, cluster)
     plan = await plan_restore(target.deployment, RestoreRequest(cluster, standby), Silent())
@@ -65,7 +65,7 @@ async def primary_during_restore(target: Target) -> float:
 
 
 async def standby_then_primary(target: Target) -> float:
-    """Cut a standby's power, wait until the cluster has settled, and cut the primary's; returns when that went."""
+    """Power a standby off, wait until it is fenced, and power the primary off; return the latter's monotonic time."""
     (cluster,) = target.clusters
     _, primary = await lose_standby(target, cluster)
     return await target.deployment.machine(primary).power_off()

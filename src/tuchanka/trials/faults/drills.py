@@ -21,7 +21,10 @@ OF_SERVERS = ("postgres", "postmaster", "walreceiver")
 
 
 async def _signal(verb: Literal["kill", "freeze"], program: processes.Program, spot: Spot) -> float:
-    """A timer on the node wakes what is frozen; a kill begins with a freeze, too."""
+    """Kill or freeze the program on the spot's servers, and return the monotonic time of the signal.
+
+    A systemd timer there first is set to resume the processes if this program dies; a kill begins with a freeze, too.
+    """
     for machine in spot.machines:
         await machine.put({f"/run/{UNDO}.py": File(text_of("signals"))})
         await machine.run(["systemctl", "stop", f"{UNDO}.timer"], check=False)
@@ -40,7 +43,7 @@ DRILLS: Mapping[str, Callable[[Spot], Awaitable[float]]] = {"switchover": switch
 
 
 async def undo(spot: Spot) -> None:
-    """Do now what a node's timer would do."""
+    """Resume the processes that a fault has frozen on the spot's servers, by firing its pending undo timer now."""
     script = (
         f"! systemctl is-active --quiet {UNDO}.timer || {{ systemctl start {UNDO} && systemctl stop {UNDO}.timer; }}"
     )
@@ -49,11 +52,7 @@ async def undo(spot: Spot) -> None:
 
 
 def refuse_forbidden(topology: Topology, faults: Iterable[str], now: datetime) -> None:
-    """Go on only with what the topology allows, in its time window. Pure.
-
-    Raises:
-        InputError: it doesn't.
-    """
+    """Raise ``InputError`` unless the topology allows these faults on its servers at the time ``now``. Pure."""
     for name in faults:
         if name not in DRILLS:
             hint = f"choose from: {', '.join(DRILLS)}"
@@ -68,7 +67,7 @@ def refuse_forbidden(topology: Topology, faults: Iterable[str], now: datetime) -
 
 
 def is_in_window(topology: Topology, now: datetime) -> bool:
-    """Say whether a trial may begin; a window may span midnight. Pure."""
+    """Say whether ``now`` is in the daily window for fault tests on servers, if any; it may span midnight. Pure."""
     if topology.drills.window is None:
         return True
     (begin, end), time = topology.drills.window.split("-"), f"{now.astimezone(ZoneInfo(topology.timezone)):%H:%M}"

@@ -56,7 +56,7 @@ class HealRank(IntEnum):
 
 
 def drop_event(event: Event) -> None:
-    """Discard the event. This is the default of ``Spot.record``, as there is no history outside a trial."""
+    """Discard the event: the default recorder of a fault that is injected outside a trial, without a history."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +111,7 @@ def comes_back(target: Target) -> bool:
 
 
 def waits_for_healing(target: Target) -> bool:
-    """Return false, as ``Fault.returns`` of a fault that keeps the service down until it is healed."""
+    """Return false: as a fault's ``returns``, this says that the service stays down until the fault is undone."""
     return False
 
 

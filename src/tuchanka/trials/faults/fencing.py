@@ -43,7 +43,7 @@ async def set_behaviour(behaviour: BmcBehaviour, target: Target) -> float:
 
 
 async def disable_watchdogs(target: Target) -> float:
-    """Let the watchdogs of the target's machines be fed, and never fire."""
+    """Make the target machines' watchdogs accept keepalives but never fire; return the monotonic time."""
     return min(await together(*(machine.disable_watchdog() for machine in target.machines)))
 
 
@@ -53,7 +53,7 @@ async def restore_watchdogs(target: Target) -> None:
 
 
 async def restore_all(target: Target) -> None:
-    """Take back the fault of fencing, then the loss of the node."""
+    """Undo all fencing faults on the target: repair its BMCs and watchdogs, reconnect it, and power it on."""
     await restore_bmcs(target)
     await restore_watchdogs(target)
     await reconnect(target)
@@ -69,7 +69,7 @@ def from_the_other_side(cluster: Cluster, name: str) -> tuple[Cut, ...]:
 
 
 def taken_for(target: Target, name: str) -> str:
-    """Return the node that a node's BMC switches: the standby that commits wait for first, or the next one."""
+    """Return the node that the miswired BMC of node ``name`` switches: the first other standby, or the primary."""
     cluster = target.cluster or target.deployment.topology.cluster_of(name)
     instance = target.instance or next(instance for instance in cluster.instances if len(instance.nodes) > 1)
     primary = target.primary or instance.home
@@ -78,13 +78,13 @@ def taken_for(target: Target, name: str) -> str:
 
 
 async def mix_bmcs_up(target: Target) -> float:
-    """Let the BMC of every machine of the target tell the state of another, and switch that one."""
+    """Make the BMC of each target machine report and switch another node's power; return the monotonic time."""
     mixed_up = (machine.set_bmc("wrong node", taken_for(target, machine.name)) for machine in target.machines)
     return min(await together(*mixed_up))
 
 
 def rest_serves(target: Target) -> bool:
-    """Say whether the instance comes back without the node and the one that is taken for it."""
+    """Say whether the instance should recover without the target nodes and those that their miswired BMCs switch."""
     return serves_without(
         target, {*target.machine_names, *(taken_for(target, name) for name in target.machine_names)}
     )
@@ -112,7 +112,7 @@ NEIGHBOURS = Loss(
 
 
 async def cut_off_with_frozen_sbd(target: Target) -> float:
-    """Freeze the two programs that would reboot their node at the loss of quorum, and then cut the node off."""
+    """Freeze pacemaker-controld and sbd, which would reboot the node, then isolate it; return that monotonic time."""
     programs = {program.name: program for program in PROGRAMS}
     for name in ("pacemaker-controld", "sbd"):
         await send_signal("freeze", programs[name], target)
@@ -120,7 +120,7 @@ async def cut_off_with_frozen_sbd(target: Target) -> float:
 
 
 async def reconnect_and_wake(target: Target) -> None:
-    """End the cut, and wake the programs where the node was not reset."""
+    """Undo a network cut of the target's machines, and resume the frozen processes on any that was not reset."""
     await reconnect(target)
     await wake(target)
 
@@ -140,10 +140,11 @@ def device_fault(
     unfit: Callable[[Cluster], str] = fenced_by_bmcs,
     heal: Heal = restore_bmcs,
 ) -> tuple[Fault, Fault]:
-    """Return two faults: what fences fails and nothing else happens; and it fails, and the node is lost next.
+    """Return two faults: the failure of a fencing mechanism (``apply``) alone, and followed by the node's ``loss``.
 
-    ``alone`` is what the first proves; ``expect``, ``proves``, ``returns`` and ``predicts`` are of the second. What
-    heals the failure and the loss heals both, too.
+    ``does`` describes the failure to users, and ``alone`` what the first fault proves. ``expect``, ``proves``,
+    ``returns`` and ``predicts`` are the second ``Fault``'s fields. ``needs`` is the capability that the machines must
+    have, ``unfit`` says why a cluster can't be tested, and ``heal`` undoes the first fault.
     """
 
     async def apply_both(target: Target) -> float:

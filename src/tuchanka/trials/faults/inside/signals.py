@@ -58,7 +58,7 @@ def state(pid: int) -> str:
 
 
 def send(pids: set[int], number: signal.Signals) -> None:
-    """Send a signal to all; one that has just gone doesn't matter."""
+    """Send the signal ``number`` to each process, ignoring those that have exited."""
     for pid in sorted(pids):  # a parent before its children, mostly
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, number)
