@@ -25,7 +25,7 @@ STABLE_S = 60.0
 
 
 def is_too_old(version: int) -> bool:
-    """Say whether a release can acknowledge a commit without the standby after a restart."""
+    """Say whether this ``server_version_num`` can acknowledge a commit without the standby after a restart."""
     major, minor = divmod(version, 10000)
     return major < min(FIRST_SAFE_RELEASE) or minor < FIRST_SAFE_RELEASE.get(major, 0)
 
@@ -77,7 +77,11 @@ class Commits:
         return self.fallback.failure
 
     def keep_primary(self) -> None:
-        """Take one turn on a pair's primary: commit alone if the standby is lost, wait again once it caught up."""
+        """Run one round on a pair's primary: turn synchronous replication off or on, as the standby's state demands.
+
+        Commits stop waiting once the standby is lost or slow and this copy is the only promotable ("sole") one. They
+        wait again when the standby has caught up. ``why`` is set to the reason for not waiting.
+        """
         self.election.reserved = False
         self.holds.adopt()
         has_left = f"{self.settings.peer} has left the cluster"
@@ -126,7 +130,7 @@ class Commits:
         return look
 
     def commit_alone(self) -> None:
-        """Turn synchronous replication off, but only on the sole copy, which alone may commit without its peer."""
+        """Turn synchronous replication off and resume suspended sessions, if this is the only promotable copy."""
         self.backlog = Backlog()
         names, has_left = "" if self.copy.is_sole() else None, self.election.corosync.members != 2
         self.copy.name_standbys(names, successor=self.successor.read_name(), may_rewind=has_left)
@@ -176,7 +180,7 @@ class Commits:
         return mark.flushed if has_ended and corosync.members == 2 else None
 
     def _make_commits_wait(self) -> str:
-        """Return why commits do not wait for the standby yet; empty if they do.
+        """Turn synchronous replication back on; return why commits do not wait for the standby yet, or "".
 
         Commits wait when the checkpointer has read the setting, whatever pg_stat_replication shows. So a probe commit
         has to return first, and then has to be seen waiting. Source: PostgreSQL, SyncRepUpdateSyncStandbysDefined.
@@ -196,7 +200,7 @@ class Commits:
         return ""
 
     def _confirm_standby(self) -> str:
-        """Return why the peer may lack a commit; empty if its keeper has confirmed the primary's LSN."""
+        """Ask the peer's pair-keeper to confirm the primary's LSN; return why it may lack a commit, or ""."""
         peer = self.settings.peer
         role = self.election.peer  # before the LSN: data that is replaced later has not caught up
         if role is None:
@@ -227,7 +231,11 @@ class Commits:
         return self.fallback.failure or ("synchronous_standby_names is overridden" if is_overridden else "")
 
     def _watch_standby(self, look: Look | None) -> None:
-        """Go on alone, as the sole copy, if the standby is lost or slow. Until then, no other replica may confirm."""
+        """Turn synchronous replication off if the standby is lost or slow, once it can no longer be promoted.
+
+        ``look`` is the primary's replication state. While a foreign replica uses the standby's name, all commits are
+        blocked, so that it can't confirm them.
+        """
         self.fallback.expect_waits()
         namesake = self._find_namesake(look) if look else ""
         self.copy.name_standbys(NO_STANDBY if namesake else None)
@@ -260,7 +268,7 @@ class Commits:
         return self._judge_wait(waited_s)
 
     def _judge_wait(self, waited_s: float) -> str:
-        """Return why commits have waited too long for a standby that is connected; empty if they may wait on."""
+        """Return why a commit's wait of ``waited_s`` for a connected standby is too long; empty if it may go on."""
         settings = self.settings
         if waited_s <= settings.patience_s:
             return ""
@@ -271,15 +279,16 @@ class Commits:
         return ""
 
     def _find_standby(self, look: Look | None) -> Replica | None:
-        """Return the peer's own copy, if that copy is streaming and no other replica has its name."""
+        """Return the peer's row in the replication state ``look``, if it streams and no replica shares its name."""
         if look is None or self._find_namesake(look):
             return None
         return next((replica for replica in look.replicas if replica.flushed is not None), None)
 
     def _find_namesake(self, look: Look) -> str:
-        """Describe a replica that PostgreSQL would take for the peer's copy; empty if there is none.
+        """Return a message if a foreign replica in ``look``, the primary's state, uses the peer's name; else "".
 
-        The peer's keeper announces the port of its own WAL receiver. Without that, only a second replica is noticed.
+        PostgreSQL would take it for the synchronous standby. The peer announces the port of its own WAL receiver;
+        without that, only a second replica is noticed.
         """
         role = self.election.last_peer
         if role is None:
@@ -291,7 +300,10 @@ class Commits:
         return ""
 
     def _record_run(self, look: Look | None) -> None:
-        """Record the timeline that this primary writes under the pair's rules, unless it was promoted by hand."""
+        """Store the timeline that this primary writes under pair-keeper, unless it was promoted by hand.
+
+        ``look`` is the primary's replication state, or ``None`` if the server did not answer.
+        """
         recorded = self.copy.read_watched_run()
         if recorded == self._watched_run and recorded[1] == self.copy.read_start_time():
             return

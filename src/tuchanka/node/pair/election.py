@@ -51,11 +51,12 @@ class Role:
     lease_ms: int = 0
 
     def __str__(self) -> str:
+        """Return the fields as integers, which is their form in a Corosync message."""
         return " ".join(str(int(getattr(self, field.name))) for field in fields(self))
 
     @classmethod
     def parse(cls, words: list[str]) -> "Role | None":
-        """Read what ``str`` wrote; return ``None`` if a field is missing."""
+        """Return the role in the words of a peer's announcement (see ``__str__``); ``None`` if a field is missing."""
         if len(words) < 8:
             return None
         sole, primary, timeline, complete, known, data, *later = map(int, words[:9])
@@ -93,7 +94,7 @@ class Election:
 
     @property
     def peer(self) -> Role | None:
-        """The peer's last announcement, if that is recent."""
+        """The role that the other node has last announced; ``None`` if that is too old, or the node has left."""
         return (
             self.last_peer
             if self.corosync.members == 2 and self.host.read_clock() < self._heard_at + FORGET_S
@@ -101,21 +102,30 @@ class Election:
         )
 
     def is_outdated(self) -> bool:
-        """Say whether the peer, even if it has left since, has shown this copy's claim to be sole to be stale."""
+        """Say whether this copy's right to be the only promotable one is stale, as after a restored disk snapshot.
+
+        The proof is a later epoch (a counter) in the peer's last announcement, even if the peer has left since.
+        """
         peer = self.last_peer
         if peer is None or not self.copy.is_sole():
             return False
         return Marks(epoch=self.copy.read_epoch()).is_outdated_by(Marks(complete=peer.complete, epoch=peer.epoch))
 
     def begin_epoch(self) -> None:
-        """Raise and announce the epoch, so that a sole mark from a snapshot is stale. Needs a recently heard peer."""
+        """Raise and announce the pair's epoch, the counter that voids earlier rights to be the only promotable copy.
+
+        A disk snapshot can bring such a right back. Nothing is done unless the peer was heard recently.
+        """
         peer, epoch = self.peer, self.copy.read_epoch()
         if peer:
             self.copy.begin_epoch(max(epoch, peer.epoch) + 1)
             self._send_role(self._read_role())
 
     def listen(self) -> None:
-        """Process Corosync's messages: record the peer's role and answers, and answer its questions, or refuse."""
+        """Process Corosync's pending messages: store the peer's role and answers, and reply to its questions.
+
+        A question that crosses one of this node's is refused if either asks for consent to run alone.
+        """
         for message in self.corosync.receive():
             kind, name, *words = message.split()
             if kind == "role" and (role := Role.parse([name, *words])):
@@ -133,7 +143,7 @@ class Election:
                 self._send_answer(name, agrees=not crosses and self.answer_question(kind, words))
 
     def wait_for(self, holds: Callable[[], object], seconds: float, *, every_s: float = 0.01) -> bool:
-        """Listen until a condition holds, and say whether it did before the deadline."""
+        """Answer the peer's messages until ``holds`` returns true; return false if ``seconds`` pass first."""
         end = self.host.read_clock() + seconds
         while not holds():
             if self.host.read_clock() >= end:
@@ -155,7 +165,7 @@ class Election:
             self.host.replace_file(self.copy.files.preferred, mark)
 
     def ask_peer(self, kind: str, *words: object, seconds: float = ANSWER_S) -> bool:
-        """Ask a question, and say whether the peer has agreed in time."""
+        """Send the request ``kind`` with the arguments ``words`` by Corosync; say whether a yes came in time."""
         self._asked_for, self._question, self._answer = kind, secrets.token_hex(8), ""
         self.corosync.send(" ".join(map(str, (kind, self._question, *words))))
         # A keeper that starts only now misses the question, and a promotion must not wait for its answer.
@@ -165,12 +175,17 @@ class Election:
         return self._answer == "yes"
 
     def ask_receiver_port(self) -> None:
-        """Bring ``last_peer`` up to date: its WAL receiver may have reconnected since the announcement."""
+        """Ask the peer for its WAL receiver's TCP port, which a reconnect changes, and store it in ``last_peer``."""
         if self.peer and self.ask_peer("receiver", seconds=PORT_ANSWER_S) and self.last_peer:
             self.last_peer = replace(self.last_peer, receiver_port=int(self.details[0]))
 
     def answer_question(self, kind: str, words: list[str]) -> bool:
-        """Say whether to grant the peer's request: a ticket, consent, or a confirmation of WAL. Others get a no."""
+        """Say whether to grant the peer's request of this ``kind``, whose arguments are ``words``.
+
+        ``ticket`` asks for the right to take over if this node is lost, and ``consent`` to be the only promotable
+        copy now. ``confirmed`` and ``received`` ask if this copy has the WAL up to an LSN; if so, it is recorded as
+        having every acknowledged commit.
+        """
         match kind, words:
             case "ticket", _:
                 # Without Pacemaker, nothing would stop an isolated primary beside its successor.
@@ -184,7 +199,9 @@ class Election:
         return False
 
     def give_consent(self, *, to_primary: bool) -> bool:
-        """Say whether the peer may become the sole copy; if so, drop the ticket, this node's right to do the same.
+        """Say whether the peer may become the only promotable ("sole") copy; if so, drop this node's right to that.
+
+        ``to_primary``: the peer asks as a running primary.
 
         A running primary does not consent, so that a standby that is promoted by hand cannot take its place. A node
         without a record may have been sole before it was reinstalled, which only a running primary disproves,
@@ -214,23 +231,27 @@ class Election:
                 self.ticket = before
 
     def has_ticket(self) -> bool:
-        """Say whether this node holds a valid ticket: the right to become the sole copy if the peer were lost now."""
+        """Say whether this node has a valid ticket: the right to take over if its peer were lost now."""
         return self.ticket is not None and self.ticket == self._read_voted_standing(members=2)
 
     def claim(self, why: str) -> bool:
-        """Use the ticket to become the sole (promotable) copy without the peer; say if alone, quorate and sole."""
+        """Try to become the only promotable ("sole") copy while the peer is gone; ``why`` is logged.
+
+        That takes the witness's vote, and uses up the ticket: the peer's earlier word that it was not sole. Return
+        true if this node is alone, quorate and sole, and has every acknowledged commit.
+        """
         self.listen()
         if self.corosync.members != 1 or not self.corosync.quorate or not self.copy.is_complete():
             return False
         if self.copy.has_other_collation():  # its claim would shut out the returning primary
             return self.copy.is_sole()
-        if self.ticket and (standing := self._read_voted_standing(members=1)):
+        if self.ticket and (quorum_state := self._read_voted_standing(members=1)):
             ticket, self.ticket = self.ticket, None
-            if standing == replace(ticket, lone_rings=ticket.lone_rings + 1):
+            if quorum_state == replace(ticket, lone_rings=ticket.lone_rings + 1):
                 self._take_sole(why)
             else:
                 LOG.warning(
-                    "this copy cannot take over: the other node may have gone on alone (%s, %s)", ticket, standing
+                    "this copy cannot take over: the other node may have gone on alone (%s, %s)", ticket, quorum_state
                 )
         return self.copy.is_sole()
 
@@ -250,7 +271,7 @@ class Election:
         return (self.copy.is_sole() or self.claim(why) or self.ask_consent(why)) and self.copy.is_complete()
 
     def reserve(self, why: str) -> None:
-        """Become the sole (promotable) copy before the promotion: that right may lapse while the peer is fenced."""
+        """If the peer has left, claim the right to be promoted in advance: it may lapse while the peer is fenced."""
         if self.corosync.members == 1 and not self.copy.is_sole():
             self.reserved = self.claim(why)
 
@@ -262,9 +283,10 @@ class Election:
         LOG.info("synchronous: %s [event: synchronous]", why)
 
     def announce_role(self) -> Role:
-        """Tell the peer this copy's role, and return that role.
+        """Send this copy's role to the peer if it has changed or is due, and return that role.
 
-        Two copies are sole only after an administrator has accepted the loss of one; that copy gives way here.
+        Both copies claim to be the only promotable ("sole") one only after an administrator has accepted the loss of
+        one. That copy gives up its claim here.
         """
         role, peer = self._read_role(), self.peer
         is_outranked = peer and peer.sole and (peer.primary or peer.timeline > role.timeline)
@@ -278,11 +300,12 @@ class Election:
         return role
 
     def is_announcement_due(self) -> bool:
-        """Say whether to repeat the role. Both nodes do so together, since each message wakes Corosync's token."""
+        """Say whether to send the role to the peer again. Both send together: each message wakes Corosync's token."""
         follows_peer = self._heard_at > self._announced_at + ANNOUNCE_S / 2
         return follows_peer or self.host.read_clock() > self._announced_at + ANNOUNCE_S
 
     def _read_role(self) -> Role:
+        """Return this copy's present state, as it is announced to the peer."""
         copy = self.copy
         return Role(
             sole=copy.is_sole(),
@@ -297,6 +320,7 @@ class Election:
         )
 
     def _send_answer(self, question: str, *details: str, agrees: bool) -> None:
+        """Send yes or no to the peer's question with the ID ``question``, with this node's epoch counter."""
         self.corosync.send(" ".join(("yes" if agrees else "no", question, str(self.copy.read_epoch()), *details)))
 
     def _send_role(self, role: Role) -> None:
@@ -304,11 +328,15 @@ class Election:
         self._announced, self._announced_at = role, self.host.read_clock()
 
     def _adopt_epoch(self, epoch: int) -> None:
-        """Record the peer's epoch, unless this is the sole (only promotable) copy, whose epoch dates that claim."""
+        """Store the peer's epoch, the counter that dates the right to be the only promotable copy.
+
+        The copy that has this right keeps its own epoch.
+        """
         if not self.copy.is_sole():
             self.copy.record_epoch(epoch)
 
     def _identify_data(self) -> int:
+        """Return a checksum that changes when the data directory is replaced or rewound."""
         return zlib.crc32(" ".join(self.copy.identify_data()).encode())
 
     def _take_sole(self, why: str) -> None:
@@ -321,6 +349,9 @@ class Election:
         LOG.warning("running alone: %s [event: running-alone]", why)
 
     def _read_voted_standing(self, *, members: int) -> Standing | None:
-        """Return the quorum state, or ``None`` unless the witness votes for so many ``members``; answers no peer."""
-        standing = self.corosync.read_standing() if self.corosync.has_vote() else None
-        return standing if self.corosync.members == self.corosync.coming_members == members else None
+        """Return the witness connection and the counts of quorum losses, which show if the peer may have gone on.
+
+        Return ``None`` unless the witness votes, and Corosync has exactly ``members`` nodes. No peer is answered.
+        """
+        quorum_state = self.corosync.read_standing() if self.corosync.has_vote() else None
+        return quorum_state if self.corosync.members == self.corosync.coming_members == members else None

@@ -66,11 +66,11 @@ class Keeper:
 
     @property
     def tick_s(self) -> float:
-        """The longest time between two turns."""
+        """The longest sleep between two rounds; shorter while waiting commits are cancelled or suspended."""
         return CANCEL_TICK_S if self.commits.fallback.failure else holds.TICK_S if self.holds.is_active else TICK_S
 
     def run(self, requests: socket.socket) -> None:
-        """Take turns and serve the agents' ``requests`` until Corosync ends, which raises ``CorosyncUnavailable``."""
+        """Run rounds, and answer the agents on the socket ``requests``, until ``CorosyncUnavailable`` is raised."""
         self.copy.flush_marks()
         descriptors = [requests.fileno(), *self.corosync.descriptors]
         while True:
@@ -85,7 +85,7 @@ class Keeper:
                 self._serve(requests)
 
     def can_skip_turn(self) -> bool:
-        """Say whether the pair is synchronous and unchanged since the last turn, and no announcement is due."""
+        """Say whether the main loop can skip a round: the pair is synchronous, unchanged, and no message is due."""
         if self.election.is_announcement_due() or self._calm != self._sum_up_cluster():
             return False
         if self.copy.is_sole() or self.host.exists(self.copy.files.names):
@@ -104,13 +104,17 @@ class Keeper:
             self.commits.look()
 
     def _sum_up_cluster(self) -> tuple[object, ...]:
-        """Return a snapshot of the membership and the election, which is compared to detect any change."""
+        """Return a snapshot of Corosync's membership, the peer's role and the failover right, to detect changes."""
         corosync, election = self.corosync, self.election
         membership = corosync.members, corosync.coming_members, corosync.losses, corosync.lone_rings
         return membership, corosync.find_session(), election.peer, election.ticket
 
     def take_turn(self) -> None:
-        """Run one round: manage the primary or standby, renew lease and votes, and publish the state."""
+        """Run one round of the main loop: manage the primary or standby, tell the peer its role, publish the state.
+
+        The round also renews the primary's lease for its clients, the quorum votes, and the ticket, which is the
+        right to take over if the peer is lost.
+        """
         cluster = self._sum_up_cluster()
         self.copy.repair_marks()
         if self.copy.is_primary():
@@ -129,7 +133,10 @@ class Keeper:
         self._calm = cluster if has_ticket and not self.commits.why else None
 
     def keep_standby(self) -> None:
-        """Take the turn of a standby or stopped copy: update its marks, and prepare to take over from a lost peer."""
+        """Run one round for a standby or a stopped copy: update its state files, and prepare for a failover.
+
+        If the peer has left Corosync, a running standby claims the right to be promoted in advance.
+        """
         self.commits = Commits(self.settings, self.election, self.server, self.lease, self.holds)
         self.holds.note_silence(has_peer=self.corosync.members == 2)
         if not self.copy.is_sole():
@@ -145,11 +152,12 @@ class Keeper:
             self.election.reserve(f"{self.settings.peer} has left the cluster")
 
     def _note_receiver_port(self) -> int:
+        """Return the WAL receiver's local TCP port, and store it for the next announcement to the peer."""
         self.election.receiver_port = self.copy.find_receiver_port(self.settings.port)
         return self.election.receiver_port
 
     def follow_primary(self) -> None:
-        """Stop being the sole (only promotable) copy after streaming for a while: the primary has all its data."""
+        """Give up being the only promotable copy after streaming for ``FOLLOWS_S``: the primary has all its data."""
         peer = self.election.peer
         if not (peer and peer.primary and self.copy.is_sole() and self.server.is_streaming()):
             self._follows_since = self.host.read_clock()
@@ -157,7 +165,11 @@ class Keeper:
             self.election.give_up_sole(f"this copy streams from {self.settings.peer}")
 
     def allow_promotion(self) -> bool:
-        """Say whether this standby may be promoted. If so, it is now the sole copy, and commits will not wait."""
+        """Try to make this standby the pair's only promotable ("sole") copy; say whether it may be promoted.
+
+        If so, synchronous replication is turned off for it. This waits for the peer's consent or the witness's vote,
+        and until a fenced peer answers no client.
+        """
         election, was_used = self.election, self.copy.is_sole() and not self.election.reserved
 
         def is_decided() -> bool:
@@ -179,7 +191,10 @@ class Keeper:
         return True
 
     def fence_commits(self) -> bool:
-        """Shut the lost peer out; say whether it can acknowledge no commit, and any lease for its clients ends."""
+        """Take over from the lost peer and block it in the firewall; say whether that can stand in for fencing.
+
+        It can if the peer can acknowledge no commit, and any lease that lets the peer answer clients runs out.
+        """
         if not self.election.claim(f"{self.settings.peer} has left the cluster"):
             return False
         self.election.reserved, peer = False, self.election.last_peer
@@ -192,7 +207,10 @@ class Keeper:
         return has_lease
 
     def _outlast_lease(self) -> None:
-        """Wait until a fenced peer answers no client. Its lease may be the longer lease while the timeouts change."""
+        """Wait until a fenced peer answers no client, because its lease, the firewall's timed permission, is over.
+
+        The peer's lease may be longer than this node's while the timeouts are being changed.
+        """
         election, peer = self.election, self.election.last_peer
         is_shut_out = self.firewall.is_peer_shut_out
         if self.settings.lease_ms and is_shut_out() and (peer is None or peer.lease_ms):
@@ -201,14 +219,17 @@ class Keeper:
             election.wait_for(lambda: False, surplus_ms / 1000)
 
     def hand_over(self, timeline: int, checkpoint: int) -> bool:
-        """Let the standby be promoted again if it has the shutdown checkpoint; say whether this copy is not sole."""
+        """After a demotion, make the peer promotable again if it has received the shutdown ``checkpoint`` (an LSN).
+
+        Return false if this copy remains the only one that may be promoted.
+        """
         may_ask = self.copy.is_sole() and not self.copy.is_primary() and self.corosync.members == 2
         if may_ask and self.election.ask_peer("received", timeline, checkpoint + 1) and not self.copy.is_primary():
             self.election.give_up_sole(f"{self.settings.peer} has all WAL of the stopped primary")
         return not self.copy.is_sole()
 
     def give_up_unused(self) -> bool:
-        """After a failed promotion and a stop, give up being the only promotable copy; say whether it is not."""
+        """After a failed promotion and a stop, give up being the only promotable copy; true if it no longer is."""
         is_stopped = self._unused_timeline and self.corosync.members == 2 and not self.copy.find_postmaster()
         if is_stopped and self.copy.is_sole() and self._unused_timeline == self.copy.find_newest_timeline():
             self.election.give_up_sole("this copy was not promoted")
@@ -232,7 +253,12 @@ class Keeper:
         return "sole" if self.copy.is_sole() else "yes" if peer and peer.known and not peer.sole else "no"
 
     def answer_request(self, request: str) -> str:
-        """Carry out a request line of the resource agent or the fence agent, and return the answer line."""
+        """Carry out a request line of the resource agent or the fence agent, and return the answer line.
+
+        ``chance`` asks if this standby could be promoted, ``standby`` for the peer's WAL position, and ``replaced``
+        if the peer has taken over. ``extend`` sends WAL to the peer. ``promote`` and ``fence`` ask for permission.
+        After ``demoted`` and ``stopped``, the peer may become promotable again.
+        """
         match request.split():
             case ["chance"]:
                 return self.find_chance()
@@ -279,7 +305,7 @@ class Keeper:
 
 
 def run_keeper(settings: Settings, copy: LocalCopy) -> None:
-    """Run the keeper until Corosync ends."""
+    """Run the daemon pair-keeper, with a Unix socket for the agents, until Corosync ends or SIGTERM arrives."""
     raise_priority(NICE)
     copy.note_unwatched_run()
     keeper = Keeper(settings, copy, Corosync(f"pair-{settings.instance}"), LocalServer(settings))
@@ -297,7 +323,7 @@ def run_keeper(settings: Settings, copy: LocalCopy) -> None:
 
 
 def restart_keeper(settings: Settings, copy: LocalCopy, corosync: Corosync) -> None:
-    """Restart the keeper's unit, and cast the node's own vote meanwhile: a vote that expires resets the node."""
+    """Restart pair-keeper's unit, and cast its quorum vote meanwhile: a vote that expires resets the node."""
     host, unit = copy.host, f"pair-keeper@{settings.instance}.service"
     end = host.read_clock() + RESTART_S
     with ThreadPoolExecutor(1) as pool:
@@ -314,8 +340,8 @@ def restart_keeper(settings: Settings, copy: LocalCopy, corosync: Corosync) -> N
 def change_marks(copy: LocalCopy, verb: str, epoch: int = 0) -> Marks:
     """Apply a verb to the files that say which copy of a pair may be promoted, and return their content.
 
-    ``declare`` makes this the sole copy in ``epoch``, and ``resign`` ends that. ``record`` notes a run outside the
-    cluster. ``show`` writes nothing, and returns what ``record`` would write.
+    ``declare`` makes this the only promotable copy as of the counter ``epoch``, and ``resign`` ends that. ``record``
+    notes a run outside the cluster. ``show`` writes nothing, and returns what ``record`` would write.
     """
     if verb == "show" and copy.has_unwatched_run():
         epoch = copy.read_epoch() + EPOCH_LEAP
@@ -335,7 +361,7 @@ def change_marks(copy: LocalCopy, verb: str, epoch: int = 0) -> Marks:
 
 
 def main() -> int:
-    """Run the program, and return its exit status."""
+    """Run the daemon of a synchronous pair, restart it, or show or change its state files; return the status."""
     parser = argparse.ArgumentParser(prog="pair-keeper", description="Keeps one copy of a synchronous pair.")
     parser.add_argument("instance")
     parser.add_argument("verb", nargs="?", choices=("show", "record", "declare", "resign", "restart"))

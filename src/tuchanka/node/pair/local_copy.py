@@ -26,8 +26,9 @@ FIRST_AID = b"tuchanka.first_aid"
 
 
 def _parse_lsn(pattern: re.Pattern[str], title: str) -> int:
-    found = pattern.search(title)
-    return int(found[1], 16) << 32 | int(found[2], 16) if found else 0
+    """Return the LSN that ``pattern`` finds in a process title, or 0."""
+    match = pattern.search(title)
+    return int(match[1], 16) << 32 | int(match[2], 16) if match else 0
 
 
 class LocalCopy:
@@ -46,7 +47,7 @@ class LocalCopy:
         self._write_error = ""
 
     def read_marks(self) -> Marks:
-        """Return all marks."""
+        """Return the stored facts that decide whether this copy of the pair may be promoted."""
         timeline = self.read_watched_run()[0]
         return Marks(self.is_sole(), self.is_complete(), self.is_known(), self.read_epoch(), timeline)
 
@@ -56,11 +57,14 @@ class LocalCopy:
         return self._was_sole
 
     def has_other_collation(self) -> bool:
-        """Say whether this is a standby that the agent would not promote; see ``agent/collation.pl``."""
+        """Say whether this standby is barred from promotion, as its glibc or ICU sorts unlike the primary's."""
         return self.host.exists(self.data + OTHER_COLLATION) and not self.is_primary()
 
     def set_sole(self, *, sole: bool) -> None:
-        """Write or remove the mark durably. A copy that gives the mark up waits for its standby again."""
+        """Durably mark this copy as the only one that may be promoted or commit alone, or remove that mark.
+
+        Without the mark, commits wait for the standby again, and the time spent alone is added to the statistics.
+        """
         if not sole:
             self.name_standbys(None)
         self.record_epoch(0)
@@ -72,7 +76,7 @@ class LocalCopy:
             self._write_evidence(self.files.time_alone, f"{total_s} {alone_s}\n")
 
     def repair_marks(self) -> None:
-        """Write the marks again if their files were deleted."""
+        """Write the state files that decide on a promotion again from memory, if they were deleted."""
         self.record_epoch(0)
         if self._was_sole and not self.host.exists(self.files.sole):
             LOG.warning("%s was deleted, and is written again", self.files.sole)
@@ -82,40 +86,47 @@ class LocalCopy:
             self.host.replace_file(self.files.record, self._record, durable=True)
 
     def flush_marks(self) -> None:
-        """Make the marks durable that an earlier keeper may have changed just before it was killed."""
+        """Fsync the directory of the pair's state files, which a killed pair-keeper may have just changed."""
         self.host.flush_directory(self.files.kept)
 
     def read_epoch(self) -> int:
-        """Return the newest epoch that this node knows; see ``Marks``."""
+        """Return the newest known epoch: the pair's counter that exposes a stale right to be promoted."""
         self._epoch = max([self._epoch, *self._read_numbers(self.files.epoch)])
         return self._epoch
 
     def record_epoch(self, epoch: int) -> None:
-        """Raise the epoch to at least this number."""
+        """Raise the stored epoch, the counter that exposes a stale right to be promoted, to at least ``epoch``."""
         self._epoch = max(self.read_epoch(), epoch)
         if self._epoch:
             self._write_evidence(self.files.epoch, f"{self._epoch}\n")
 
     def begin_epoch(self, epoch: int) -> None:
-        """Raise the epoch only if it can be written: a peer that records a lost epoch would outdate this copy."""
+        """Write a new epoch, the pair's counter that exposes a stale right to be promoted, to its file.
+
+        Unlike ``record_epoch``, this forgets a number that can't be written: a peer that records a lost epoch would
+        outdate this copy.
+        """
         self._write_evidence(self.files.epoch, f"{epoch}\n")
 
     def read_watched_run(self) -> tuple[int | None, int]:
-        """Return the timeline and the start time of the last primary that the keeper has watched; see ``Marks``."""
+        """Return the timeline that this copy last wrote under pair-keeper, and that server's start time.
+
+        The timeline is 0 if the copy wrote none. Without a record, return ``(None, 0)``.
+        """
         numbers = self._read_numbers(self.files.watched)
         return (numbers[0], numbers[1]) if len(numbers) == 2 else (None, 0)
 
     def record_watched_run(self, timeline: int) -> None:
-        """Record that the present server writes this timeline under the pair's rules; 0 if it writes none."""
+        """Store the timeline that this copy writes as pair-keeper's primary (0: none), and the server's start."""
         self._write_evidence(self.files.watched, f"{timeline} {self.read_start_time()}\n")
 
     def is_new_standby(self) -> bool:
-        """Say whether a standby still lacks that record, without which a run by hand would go unnoticed."""
+        """Say whether a standby still lacks the file by which a later start outside the cluster is detected."""
         is_new = not (self.host.exists(self.files.watched) or self.is_sole())
         return is_new and self.is_standby() and not self.is_in_production()
 
     def has_unwatched_run(self) -> bool:
-        """Say whether the stopped copy was last run as a primary by hand, and that is not recorded yet."""
+        """Say whether the stopped copy last ran as a primary outside the cluster, and that is not recorded yet."""
         timeline, started = self.read_watched_run()
         if timeline is None or self.is_sole() or self.is_standby() or self.find_postmaster():
             return False
@@ -124,14 +135,17 @@ class LocalCopy:
         return self.is_complete() and self.read_start_time() > started
 
     def note_unwatched_run(self) -> None:
-        """Begin a new epoch after a run by hand, which outdates the peer's mark."""
+        """If this copy ran as a primary outside the cluster, void the peer's right to run alone: raise the epoch."""
         if self.has_unwatched_run():
             LOG.warning("this copy has been a primary outside the cluster")
             self.record_epoch(self.read_epoch() + EPOCH_LEAP)
             self.record_watched_run(0)
 
     def is_known(self) -> bool:
-        """Say whether the node has a record of its copy. A reinstalled node has none, and may have been sole."""
+        """Say whether this node has ever recorded a data directory as having every acknowledged commit.
+
+        A reinstalled node has no such record, and may have had the pair's only promotable copy.
+        """
         return self.host.exists(self.files.record)
 
     def is_complete(self) -> bool:
@@ -139,19 +153,19 @@ class LocalCopy:
 
         pg_basebackup, pg_rewind and a restore from an archive each leave a new backup label, also when run by hand.
         """
-        recorded, found = (self.host.read_file(self.files.record) or "").split(), self.identify_data()
-        return bool(found) and found == recorded[: len(found)]
+        recorded, identity = (self.host.read_file(self.files.record) or "").split(), self.identify_data()
+        return bool(identity) and identity == recorded[: len(identity)]
 
     def record_complete(self) -> bool:
         """Record that the data directory has every acknowledged commit; false if it has no usable data."""
-        found = self.identify_data()
-        if found and not self.is_complete():
+        identity = self.identify_data()
+        if identity and not self.is_complete():
             self.repair_marks()  # a record without the deleted mark would say that this copy was not sole
-            self.host.replace_file(self.files.record, " ".join(found) + "\n", durable=True)
-        return bool(found)
+            self.host.replace_file(self.files.record, " ".join(identity) + "\n", durable=True)
+        return bool(identity)
 
     def identify_data(self) -> list[str]:
-        """Return the system identifier and the digest of the last backup label, if there is one."""
+        """Return the system identifier and any backup label's digest; empty if the data is absent or half changed."""
         system = self._read_control().system
         if not system or self.host.exists(f"{self.data}.rewinding"):
             return []
@@ -176,7 +190,7 @@ class LocalCopy:
         return not self.is_standby() and bool(self.find_postmaster()) and self._read_control().state != SHUT_DOWN
 
     def is_unmanaged_primary(self) -> bool:
-        """Say whether a sealed primary has resumed, and Pacemaker has not taken it over yet."""
+        """Say whether a primary that was frozen (sealed) has resumed, and Pacemaker has not taken it over yet."""
         return self.host.exists(SEALED + self.files.instance) and self.is_primary()
 
     def is_in_production(self) -> bool:
@@ -223,7 +237,7 @@ class LocalCopy:
         return {pid: self.read_awaited(pid) for pid in sorted(waiters)}
 
     def name_standbys(self, names: str | None, *, successor: str = "", may_rewind: bool = False) -> None:
-        """Override ``synchronous_standby_names``, or with ``None`` end the override; the server reloads once.
+        """Set ``synchronous_standby_names`` to ``names`` in an included file, or with ``None`` remove it; reload.
 
         Empty ``names`` are for a copy that is running alone; its commits can still wait for a ``successor``.
 
@@ -251,12 +265,17 @@ class LocalCopy:
             self.host.send_signal(pid, signal.SIGHUP)
 
     def _find_processes(self, title: re.Pattern[str]) -> dict[int, str]:
+        """Return process ID → title for the postmaster's children whose title matches."""
         postmaster = self.find_postmaster()
         children = self.host.list_children(postmaster) if postmaster else {}
         return {pid: text for pid, text in children.items() if title.search(text)}
 
     def _write_evidence(self, path: str, text: str) -> None:
-        """Write a file that the election does not need: a keeper with a full disk must still give its consent."""
+        """Write a file durably if its text differs; only log a failure, once.
+
+        This is for files that the election does not need: with a full disk, this node must still let its peer take
+        over.
+        """
         if self.host.read_file(path) == text:
             return
         try:
@@ -267,10 +286,12 @@ class LocalCopy:
             self._write_error = str(error.errno)
 
     def _read_numbers(self, path: str) -> list[int]:
+        """Return the whole numbers in a file; empty if it is missing."""
         return [int(word) for word in (self.host.read_file(path) or "").split() if word.isdecimal()]
 
     def _read_control(self) -> data_directory.Control:
         return data_directory.decode_control(self._read(CONTROL_FILE, CONTROL_BYTES))
 
     def _read(self, name: str, size: int) -> bytes:
+        """Return up to ``size`` bytes of a file in the data directory."""
         return self.host.read_data_file(f"{self.data}/{name}", size)

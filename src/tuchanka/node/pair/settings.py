@@ -29,17 +29,17 @@ class PairFiles:
 
     @property
     def epoch(self) -> str:
-        """The path of the file with the newest known epoch, the counter that exposes marks from a snapshot."""
+        """The path of the file with the epoch: the counter that exposes a stale right to be promoted."""
         return f"{self.kept}/{self.instance}.epoch"
 
     @property
     def watched(self) -> str:
-        """The path of the file with the timeline that this copy wrote under its keeper, and the server's start."""
+        """The path of the file with the timeline last written under pair-keeper, and that server's start time."""
         return f"{self.kept}/{self.instance}.watched"
 
     @property
     def time_alone(self) -> str:
-        """The path of the file with the seconds of running alone, in total and last time; written when that ends."""
+        """The path of the file with the seconds that the primary ran without its standby: in all, and last time."""
         return f"{self.kept}/{self.instance}.time-alone"
 
     @property
@@ -59,7 +59,7 @@ class PairFiles:
 
     @property
     def own_vote(self) -> str:
-        """The path of the file that exists while the keeper votes in place of corosync-qdevice."""
+        """The path of the file that exists while pair-keeper casts a quorum vote in place of corosync-qdevice."""
         return f"{self.run}/own-vote-{self.instance}"
 
     @property
@@ -69,7 +69,7 @@ class PairFiles:
 
     @property
     def report(self) -> str:
-        """The path of the file with the keeper's state as JSON; systemd removes it when the keeper ends."""
+        """The path of the JSON file with the daemon pair-keeper's state; systemd removes it when the daemon ends."""
         return f"{self.run}/{self.instance}/report"
 
 
@@ -100,7 +100,7 @@ class Settings:
 
 
 def find_settings_file(instance: str) -> str:
-    """Return the path of the settings; the file exists exactly for instances that are pairs."""
+    """Return the path of pair-keeper's settings, which exist exactly for the instances that are synchronous pairs."""
     return f"{SETTINGS}/{instance}.json"
 
 

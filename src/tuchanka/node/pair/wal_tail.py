@@ -35,11 +35,12 @@ def _list_pieces(wal: Path, timeline: int, start: int, end: int) -> Iterator[tup
 
 
 def _measure_segment(wal: Path) -> int:
+    """Return the WAL segment size in bytes, from the largest segment in the directory; 1 if there is none."""
     return max((file.stat().st_size for file in wal.iterdir() if SEGMENT.fullmatch(file.name)), default=1)
 
 
 def read_tail(wal: Path, timeline: int, start: int, end: int) -> Iterator[bytes]:
-    """Yield the pieces. They are flushed first: a standby must have no WAL that its primary can lose."""
+    """Yield the WAL between two LSNs in chunks, each fsynced first: a standby must get no WAL that can be lost."""
     for path, offset, size in _list_pieces(wal, timeline, start, end):
         with path.open("rb") as file:
             os.fsync(file.fileno())
@@ -47,7 +48,10 @@ def read_tail(wal: Path, timeline: int, start: int, end: int) -> Iterator[bytes]
 
 
 def append_tail(wal: Path, timeline: int, start: int, tail: bytes) -> None:
-    """Write and flush the tail. A missing segment gets its name only when it has its full size."""
+    """Write the WAL bytes ``tail`` into the directory ``wal`` at the LSN ``start``, and fsync them.
+
+    A missing segment gets its name only when it has its full size.
+    """
     for path, offset, size in _list_pieces(wal, timeline, start, start + len(tail)):
         if not offset and not path.exists():
             with tempfile.NamedTemporaryFile(dir=wal, prefix="xlogtemp.") as new:
@@ -74,13 +78,13 @@ class WalTail:
         election.other_questions |= {"standby": self._describe_own_copy, "tail": self._take_piece}
 
     def describe_standby(self) -> str:
-        """Return the peer, its timeline, and what ``LocalServer.describe_standby`` says there; or ``no``."""
+        """Ask the peer about its standby; return "NODE TIMELINE WAL_END REPLAYED SLOTS", or "no" if it is unfit."""
         if self.copy.is_sole() or not self.election.ask_peer("standby"):
             return "no"
         return " ".join((self.settings.peer, *self.election.details))
 
     def send(self, timeline: int, start: int, end: int) -> bool:
-        """Say whether the peer has stored the WAL between two LSNs in time."""
+        """Send the WAL between two LSNs to the peer; say whether the peer has stored all of it in time."""
         clock = self.copy.host.read_clock
         deadline, offset = clock() + SEND_S, 0
         if end - start > MOST_BYTES:
@@ -99,11 +103,16 @@ class WalTail:
         return offset == end - start
 
     def _describe_own_copy(self, _words: list[str]) -> list[str] | None:
+        """Return this standby's timeline, WAL end, replayed LSN and logical slots; ``None`` if it can't take over."""
         can_take_over = self.copy.is_complete() and not self.copy.has_other_collation()
         state = self.server.describe_standby() if can_take_over else ""
         return [str(self.copy.find_newest_timeline()), *state.split()] if state else None
 
     def _take_piece(self, words: list[str]) -> list[str] | None:
+        """Buffer a chunk of WAL from the peer, and store the range after its last chunk; ``[]`` is yes, ``None`` no.
+
+        ``words`` are the timeline, the range's first and last LSN, the chunk's offset, and its bytes in Base64.
+        """
         if len(words) != 5:
             return None
         timeline, start, end, offset = map(int, words[:4])
@@ -115,7 +124,7 @@ class WalTail:
         return [] if len(self._received) < end - start or self._store(timeline, start) else None
 
     def _store(self, timeline: int, start: int) -> bool:
-        """Store the received part of a tail, and say whether it was stored. It has to extend the standby's WAL."""
+        """Append the buffered WAL to pg_wal at the LSN ``start``; false if that fails, or the WAL ends elsewhere."""
         tail, self._received = self._received, b""
         if not self._is_end_of_wal(timeline, start):
             return False
@@ -130,7 +139,7 @@ class WalTail:
         return True
 
     def _is_end_of_wal(self, timeline: int, position: int) -> bool:
-        """Say whether the standby's WAL ends at this LSN. The server counts a stored part only after its replay."""
+        """Say whether the standby's WAL ends at this LSN, counting appended WAL that it has not replayed yet."""
         if not (standby := self._describe_own_copy([])):
             return False
         server_timeline, server_end = map(int, standby[:2])
