@@ -46,7 +46,9 @@ class Actor(LocalRestorer):
         """Carry out the decided state's action: wait for a copy, start or stop Corosync, restore, or start."""
         match decision.state:
             case State.COPYING:
-                await together(*(wait_for_work(self.machine, kept.paths, self.say) for kept in self.instances))
+                await together(
+                    *(wait_for_work(self.machine, instance.paths, self.say) for instance in self.instances)
+                )
             case State.CLEANING:
                 await self.stop_services([files.HEAD_START])
             case State.ANNOUNCING:
@@ -60,15 +62,19 @@ class Actor(LocalRestorer):
                 await self._start(decision, copies)
 
     async def _start(self, decision: Decision, copies: Mapping[str, CopySeen]) -> None:
-        """Start Pacemaker. With the commit fence, the servers replay their WAL meanwhile, and only this once."""
+        """Prepare the copies as standbys, give the best copies the promotion scores, and start Pacemaker.
+
+        Crashed copies are recovered first. Where a pair fences by blocking commits, they instead start early and
+        replay their WAL meanwhile. A best copy that is a frozen primary is resumed.
+        """
         self.begin_attempt()
         await self._record_runs_by_hand(copies)
-        for kept in self.instances:
-            data = copies[kept.name].data
+        for instance in self.instances:
+            data = copies[instance.name].data
             needs_recovery = data and data.crashed and not self.settings.has_commit_fence
-            await (recover if needs_recovery else make_standby)(self.machine, kept.paths)
+            await (recover if needs_recovery else make_standby)(self.machine, instance.paths)
         best = {ranking.instance: ranking.best for ranking in decision.rankings}
-        peers = {peer for kept in self.instances for peer in kept.others}
+        peers = {peer for instance in self.instances for peer in instance.others}
         if (leaders := {*best.values()} - {self.node}) or decision.state is State.JOINING:
             await self.join_membership(leaders)
         elif followers := {peer for peer in peers if best and is_started_first(peer, [*decision.rankings])}:
@@ -76,7 +82,9 @@ class Actor(LocalRestorer):
                 await self.wait_for_members(followers, FOLLOWERS_S)
         await self._give_head_start()
         if best:
-            await keep_scores(self.machine, {kept.name: (self.node, *kept.others) for kept in self.instances}, best)
+            await keep_scores(
+                self.machine, {instance.name: (self.node, *instance.others) for instance in self.instances}, best
+            )
         resumable = (ranking for ranking in decision.rankings if ranking.can_resume)
         await together(*(head_start.resume_primary(self.machine, self.node, ranking) for ranking in resumable))
         await self.start_units()
@@ -84,11 +92,12 @@ class Actor(LocalRestorer):
             await self.machine.run(["install", "-D", "/dev/null", START_AGREED])
 
     async def _give_head_start(self) -> None:
-        """With the commit fence, start the standbys before Pacemaker, so that they replay WAL meanwhile."""
-        for kept in self.instances if self.settings.has_commit_fence else ():
-            await head_start.start_standby(self.machine, kept, self.say)
+        """Where a pair fences by blocking commits, start the standbys before Pacemaker, to replay WAL meanwhile."""
+        for instance in self.instances if self.settings.has_commit_fence else ():
+            await head_start.start_standby(self.machine, instance, self.say)
 
     async def _record_runs_by_hand(self, copies: Mapping[str, CopySeen]) -> None:
+        """Record for each copy of a pair that it has run as a primary outside the cluster, if it has."""
         for name, copy in copies.items():
             await record_run_by_hand(self.machine, name, copy.marks or Marks())
 
@@ -102,13 +111,17 @@ class Actor(LocalRestorer):
         self.has_begun = True
 
     async def inspect(self, kept: KeptInstance, server: ServerSeen) -> Seen:
-        """Inspect a copy, and record a run outside the cluster, whose traces the next start removes."""
+        """Return the state of an instance's copy; record a run outside the cluster, which a start would hide."""
         seen = await super().inspect(kept, server)
         await self._record_runs_by_hand({kept.name: seen.copy})
         return seen
 
     async def plan(self) -> Steps:
-        """Return the steps, less a crash recovery that an early start does; count a full copy, refuse a second."""
+        """Return the restore's steps, without a crash recovery if the standby's early start does that.
+
+        A full copy (base backup or delta restore) is counted on disk; another one soon after it raises
+        ``NeedsAdministrator``.
+        """
         steps, record = await super().plan(), state.read_record()
         if any(step.action in {"delta", "base-backup"} for step in steps):
             if not record.may_copy:
@@ -127,7 +140,8 @@ class Actor(LocalRestorer):
                 Path(mark).unlink(missing_ok=True)
 
     def _list_stream_marks(self) -> list[str]:
-        return [files.STREAM_FIRST.format(kept.name) for kept in self.instances if kept.is_archived]
+        """Return the paths of the files that make each ``restore_command`` let streaming go first."""
+        return [files.STREAM_FIRST.format(instance.name) for instance in self.instances if instance.is_archived]
 
     async def do_step(self, step: RestoreStep, note: Note) -> None:
         """Record the attempt and run a step. Before the cluster starts, await the fencing and start standbys."""
@@ -144,16 +158,22 @@ class Actor(LocalRestorer):
             state.write_record(state.read_record()._replace(has_copied=True))
 
     async def _is_fenced(self) -> bool:
-        """Say whether this node's fencing is over: its time has passed, or the peer runs alone (commit fence).
+        """Say whether the peers have finished fencing this node, so that it may join them.
 
-        After an interrupted attempt that proves nothing: the peer was running alone before this node's last loss.
+        They have at ``fenced_at``. Where a pair fences by blocking commits, a peer that is a primary without a
+        synchronous standby proves it sooner, except after an interrupted attempt: the peer ran alone before that
+        loss.
         """
         if time.monotonic() >= self.fenced_at:
             return True
         if not self.settings.has_commit_fence or state.read_record().failures > 1:
             return False
         questions = ("SHOW transaction_read_only", "SHOW synchronous_standby_names")
-        answers = [await ask(self.machine, kept, peer, *questions) for kept in self.instances for peer in kept.others]
+        answers = [
+            await ask(self.machine, instance, peer, *questions)
+            for instance in self.instances
+            for peer in instance.others
+        ]
         return set(answers) == {"off"}
 
     async def join_membership(self, peers: Collection[str]) -> None:
@@ -164,7 +184,10 @@ class Actor(LocalRestorer):
             raise DeploymentError(error.what, hint=error.hint, code="not-yet") from error
 
     async def stop_cluster(self) -> None:
-        """Stop the cluster stack; with over two nodes only Pacemaker, as other rejoining nodes need the vote."""
+        """Stop the cluster stack; with over two nodes only Pacemaker, as others need Corosync's vote.
+
+        A marker file exists meanwhile, so that the stop is not taken for an administrator's.
+        """
         Path(files.OWN_STOP).touch()
         try:
             await self.stop_services(["pacemaker"] if self.settings.nodes > 2 else self.settings.services)

@@ -126,7 +126,10 @@ class Course(NamedTuple):
     aside_at: float = -math.inf
 
     def enter(self, state: State, now: float) -> "Course":
-        """Return this record after the node has entered ``state``; a wait for a primary keeps its start time."""
+        """Return these timers after the rejoin has entered ``state``; a wait for a primary keeps its start time.
+
+        Short intermediate states (``LOOKS``) do not end that wait. ``aside_at`` is when the node last left Corosync.
+        """
         entered_at = self.entered_at if state is self.state else now
         if state not in FOR_PRIMARY | LOOKS:
             return Course(state, entered_at)
@@ -134,7 +137,10 @@ class Course(NamedTuple):
         return Course(state, entered_at, waiting_since, now if state is State.STEPPING_ASIDE else self.aside_at)
 
     def describe(self, own: "NodeFacts", now: float) -> "NodeFacts":
-        """Return the facts ``own`` with the last state, and the seconds in it, without a primary, and aside."""
+        """Return this node's facts ``own`` with its last state, and three durations up to ``now``.
+
+        They are the seconds in that state, of waiting for a primary, and since the node last left Corosync.
+        """
         times = now - self.entered_at, now - self.waiting_since, now - self.aside_at
         return replace(own, last=self.state, waited_s=times[0], unserved_s=times[1], aside_s=times[2])
 
@@ -224,13 +230,16 @@ class NodeFacts:
 
     @property
     def needs_archive(self) -> bool:
-        """Whether the node may soon start alone, and so must ask the archive if another copy was promoted."""
+        """Whether the node may soon start without its peer, so must ask the archive if another copy was promoted."""
         is_due = self.last is State.AWAITING_ARCHIVE or self.has_waited(State.AWAITING_PEERS, SILENT_S / 2)
         return self.is_sole and is_due
 
 
 def decide(own: NodeFacts, peers: Mapping[str, PeerFacts], record: Record) -> Decision:
-    """Return the node's state. No fact that is unknown leads to an action."""
+    """Return the automatic rejoin's next state, from this node's facts (``own``), its peers' and its past attempts.
+
+    No fact that is unknown leads to an action. A long wait for a primary becomes ``STALLED``.
+    """
     decision = _choose_work(own, peers, record)
     is_idle = "pacemaker" not in own.units or own.idle_s >= STALLED_S
     if decision.state in FOR_PRIMARY and decision is not UNTOLD and own.unserved_s >= STALLED_S and is_idle:
@@ -239,7 +248,11 @@ def decide(own: NodeFacts, peers: Mapping[str, PeerFacts], record: Record) -> De
 
 
 def _step_aside(own: NodeFacts, decision: Decision) -> Decision | None:
-    """Override a decision while Corosync alone holds up the peers' Pacemaker: leave, or wait; else ``None``."""
+    """Return the decision that replaces ``decision`` while this node blocks its peers' Pacemaker; else ``None``.
+
+    Pacemaker starts nothing while a member runs only Corosync. This node (``own``) then stops Corosync if the peers
+    are quorate without it, or first waits to learn whether it is needed (``UNTOLD``).
+    """
     others = {State.REPAIRING, State.PAUSED, State.STANDALONE, State.STOPPED, State.SUSPENDED, State.UNMANAGED}
     if own.pending_s is None or decision.state in STARTS | others:
         return None
@@ -250,7 +263,7 @@ def _step_aside(own: NodeFacts, decision: Decision) -> Decision | None:
 
 
 def _choose_work(own: NodeFacts, peers: Mapping[str, PeerFacts], record: Record) -> Decision:
-    """Return what the node does next: yield to another owner, restore from the primaries, wait, or start."""
+    """Return what this node (``own``) does next: leave the servers to others, restore them, wait, or start."""
     if decision := _find_other_owner(own, record) or _find_unfinished_work(own):
         return decision
     serving = {name: [node for node in peers if peers[node].servers.get(name) == "primary"] for name in own.homes}
@@ -267,13 +280,19 @@ def _choose_work(own: NodeFacts, peers: Mapping[str, PeerFacts], record: Record)
 
 
 def keeps_seals(state: State, sealed_s: float) -> bool:
-    """Say whether sealed (suspended) servers may still resume in this state; else the node kills them first."""
+    """Say whether servers that are frozen ("sealed") may stay so in this state of the rejoin, or must be killed.
+
+    They may resume later only while the node waits or starts, and ``sealed_s`` is below the limit.
+    """
     waits = {State.RETRYING, State.AWAITING_FENCING, State.AWAITING_PEERS, State.AWAITING_ARCHIVE, State.REPAIRING}
     return state in waits | FOR_PRIMARY | LOOKS | STARTS and sealed_s < SEALED_S
 
 
 def _find_other_owner(own: NodeFacts, record: Record) -> Decision | None:
-    """Return the state in which the rejoin must not act, as when Pacemaker or a person does; else ``None``."""
+    """Return the state that keeps the automatic rejoin from acting on this node (``own``), or ``None``.
+
+    Pacemaker, a command or an administrator may be in charge, a refusal may be on ``record``, or a probe has failed.
+    """
     is_managed = "pacemaker" in own.units or ("corosync" in own.units and own.has_server)
     grace_s = GIVEN_UP_S if own.has_failed and not own.has_server else GRACE_S
     owners = (
@@ -292,7 +311,10 @@ def _find_other_owner(own: NodeFacts, record: Record) -> Decision | None:
 
 
 def _find_unfinished_work(own: NodeFacts) -> Decision | None:
-    """Return the state for a running copy job or a leftover server, which comes first; else ``None``."""
+    """Return the state for a running copy job or a leftover server on this node (``own``); else ``None``.
+
+    A standby that an earlier attempt has started is stopped, unless the node has a frozen (sealed) server.
+    """
     if own.is_copying:
         return Decision(State.COPYING)
     if "pacemaker" in own.units:
@@ -303,7 +325,10 @@ def _find_unfinished_work(own: NodeFacts) -> Decision | None:
 
 
 def _decide_restore(own: NodeFacts, record: Record) -> Decision:
-    """Decide beside running primaries: restore, unless damage, a full disk, flapping or a delay forbids it."""
+    """Decide whether this node (``own``) restores its copies as standbys of the running primaries.
+
+    Damage, a full disk, or too many attempts in the ``record`` forbid that, and a recent attempt delays it.
+    """
     if own.damage:
         return Decision(State.DAMAGED, own.damage)
     if own.full_disk:
@@ -314,12 +339,17 @@ def _decide_restore(own: NodeFacts, record: Record) -> Decision:
 
 
 def _pause(record: Record) -> Decision:
+    """Return the decision to wait before the next attempt, with the last error in the ``record`` of attempts."""
     reason = f"pausing for {record.pause_s:g} s: {record.last_error or 'an attempt was interrupted'}"
     return Decision(State.FAILING if record.keeps_failing else State.RETRYING, reason)
 
 
 def _prepare_start(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Decision | None:
-    """Return what must happen before the node can compare copies with its peers; ``None`` if it is ready."""
+    """Return the state in which this node (``own``) prepares to compare copies with its peers; ``None`` if ready.
+
+    It starts Corosync once its fencing is over, unless it has only just left Corosync. Without data, it waits for a
+    primary elsewhere, or reports that it has none.
+    """
     has_data = own.copies.keys() == own.homes.keys()
     if "corosync" not in own.units and (has_data or own.rebuilding):
         if own.aside_s < (STALLED_S if _has_server(peers, "unknown") else ASIDE_S):  # that server may be recovering
@@ -335,7 +365,7 @@ def _prepare_start(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Decision |
 
 
 def _decide_start(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Decision:
-    """Decide without a primary: join a running Pacemaker, compare all copies, start alone, or await peers."""
+    """Decide how this node (``own``) starts without a primary: join Pacemaker, compare copies, go alone, or wait."""
     if running := [peer for peer in peers.values() if peer.has_pacemaker]:
         return _decide_join(own, running)
     missing = {node: peer for node, peer in peers.items() if peer.copies.keys() != peer.servers.keys()}
@@ -350,7 +380,11 @@ def _decide_start(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Decision:
 
 
 def _decide_alone(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Decision | None:
-    """Start a node that ran alone if its peer or the archive rules out a later promotion; ``None``: keep waiting."""
+    """Decide whether this node (``own``), which last ran without its standby, may start alone; ``None``: wait.
+
+    It may if the peer was being restored, or stays absent while the archive shows no later promotion. A later
+    promotion in the archive is a final refusal.
+    """
     if all(_has_yielded(peer, own) for peer in peers.values()):
         return Decision(State.STARTING_ALONE)
     if own.superseded:
@@ -358,7 +392,9 @@ def _decide_alone(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Decision | 
             f"{own.superseded} was running alone here, but the archive shows that another copy was promoted since"
         )
         return Decision(State.REFUSED, f"{reason}; run 'tuchanka restore {own.node} --force'", is_final=True)
-    if _has_server(peers, "primary", "unknown") or any(p.has_announced or p.rebuilding for p in peers.values()):
+    if _has_server(peers, "primary", "unknown") or any(
+        facts.has_announced or facts.rebuilding for facts in peers.values()
+    ):
         return None
     if own.needs_archive and own.superseded is None:
         return Decision(State.AWAITING_ARCHIVE)  # afterwards, the peer gets its time again
@@ -368,13 +404,16 @@ def _decide_alone(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Decision | 
 
 
 def _has_yielded(peer: PeerFacts, own: NodeFacts) -> bool:
-    """Say whether the peer can't have newer data: it was being restored, and knows of no later epoch."""
+    """Say whether the peer can't have newer data than this node (``own``), because it was being restored.
+
+    It must also know of no later epoch, the counter that dates a copy's right to run alone.
+    """
     epochs = {name: marks.epoch or 0 for name, marks in peer.rebuilding.items()}
     return all(epochs.get(name, math.inf) <= (copy.marks.epoch or 0) for name, copy in own.copies.items())
 
 
 def _refuse_lost_wal(own: NodeFacts, decision: Decision) -> Decision:
-    """Return the decision, or a refusal if it would start, uncompared, a copy that has lost written WAL."""
+    """Return the decision, or a refusal if it would start a copy that has lost WAL without comparing it to others."""
     lost = [name for name, copy in own.copies.items() if copy.log.is_gone]
     if not lost or decision.state not in {State.JOINING, State.STARTING_ALONE}:
         return decision
@@ -383,9 +422,10 @@ def _refuse_lost_wal(own: NodeFacts, decision: Decision) -> Decision:
 
 
 def _decide_join(own: NodeFacts, running: list[PeerFacts]) -> Decision:
-    """Decide whether to join the ``running`` peers, which have no primary, or to wait for their promotion.
+    """Decide whether this node (``own``) joins peers that run Pacemaker without a primary, or awaits a promotion.
 
-    A pair's keeper tells whether the data is needed. Any other cluster first gets some time without this node.
+    In a synchronous pair, the peer's pair-keeper tells whether this node's data is needed; until then the result is
+    ``UNTOLD``. Any other cluster first gets some time without this node.
     """
     is_late = (own.pending_s or 0) >= MEET_S
     takeovers = {peer.is_taking_over for peer in running} if own.pairs == own.homes.keys() else set()
@@ -398,7 +438,10 @@ def _decide_join(own: NodeFacts, running: list[PeerFacts]) -> Decision:
 
 
 def _compare_copies(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Decision:
-    """Rank the copies, and decide whether this node starts first, waits or refuses; all nodes rank alike."""
+    """Rank all nodes' copies, and decide whether this node (``own``) starts the cluster, waits or refuses.
+
+    All nodes rank alike. A copy that ran alone ("sole") has every acknowledged commit, and starts without its peer.
+    """
     rankings = []
     for name, home in own.homes.items():
         copies = {node: peer.copies[name] for node, peer in peers.items() if name in peer.copies}
@@ -420,4 +463,5 @@ def _compare_copies(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Decision:
 
 
 def _has_server(peers: Mapping[str, PeerFacts], *kinds: Server) -> bool:
+    """Say whether the probe of any peer's PostgreSQL server has one of these results."""
     return any(server in kinds for peer in peers.values() for server in peer.servers.values())

@@ -38,14 +38,18 @@ def _build(kind: Any, known: Mapping[str, Any]) -> Any:
 
 
 def parse_announcement(values: Mapping[str, Any]) -> Announcement:
-    """Read the JSON form; the fields of a later release are ignored. Pure."""
+    """Read a peer's description of its copy from JSON values; the fields of a later release are ignored. Pure."""
     copy = values["copy"]
     parts = {name: _build(kind, copy[name]) for name, kind in (("data", ControlData), ("log", Log), ("marks", Marks))}
     return Announcement(_build(Found, {**copy, **parts}), values["history"], values["hashed_at"])
 
 
 def match_copies(announcements: Mapping[str, Announcement]) -> dict[str, Found]:
-    """Return node → copy, with equal ``common`` hashes where the WAL agrees; empty while one is missing. Pure."""
+    """Return node → its announced copy, in which equal ``common`` values mean the same WAL. Pure.
+
+    The result is empty until every node has hashed its WAL up to the LSN that the copies should share. Copies with
+    conflicting system identifiers or timeline histories all get different values.
+    """
     copies = {node: announcement.copy for node, announcement in announcements.items()}
     ends = find_common_ends(copies)
     if any(announcements[node].hashed_at != end for node, end in ends.items()):
@@ -71,7 +75,10 @@ class Exchange:
         self._members, self._sent = 0, ""
 
     def receive(self, within_s: float = FRESH_S) -> dict[str, dict[str, Announcement]]:
-        """Return peer → instance → its recent announcement. A new member gets this node's last announcement."""
+        """Read Corosync's messages; return peer → instance → the copy that it announced in the last ``within_s``.
+
+        If a member has joined the group, this node's last announcement is sent again.
+        """
         now = time.monotonic()
         for message in map(json.loads, self._group.receive()):
             copies = {name: parse_announcement(values) for name, values in message["copies"].items()}
@@ -84,18 +91,21 @@ class Exchange:
         return {node: copies for node, (heard_at, copies) in self._heard.items() if now < heard_at + within_s}
 
     def announce(self, copies: Mapping[str, Announcement]) -> None:
-        """Send the node's copies. After ``receive``, the message reaches every peer that was heard."""
+        """Describe this node's copies to the peers by Corosync. It reaches every peer that ``receive`` has heard."""
         self._sent = json.dumps({"node": self._node, "copies": {name: asdict(copies[name]) for name in copies}})
         self._group.send(self._sent)
 
     def announce_rebuild(self, marks: Mapping[str, Marks]) -> None:
-        """Send the marks of half restored copies. Without a sender, the previous release ignores the message."""
+        """Tell the peers by Corosync that this node's copies are half restored, with each pair's promotion state.
+
+        The sender's name is empty, so that the previous release ignores the message.
+        """
         rebuilding = {self._node: {name: asdict(marks[name]) for name in marks}}
         self._sent = json.dumps({"node": "", "copies": {}, "rebuilding": rebuilding})
         self._group.send(self._sent)
 
     def find_rebuild(self, node: str) -> dict[str, Marks]:
-        """Return instance → pair marks of a peer that has recently announced an unfinished restore; else empty."""
+        """Return instance → promotion state of a peer that has recently announced an unfinished restore, or {}."""
         heard_at, marks = self._rebuilding.get(node, (0.0, {}))
         return marks if time.monotonic() < heard_at + FRESH_S else {}
 
@@ -110,6 +120,6 @@ class Exchange:
         return all(role.sole or role.primary for role in roles) if len(roles) == len(self._keepers) > 0 else None
 
     def close(self) -> None:
-        """Leave all groups."""
+        """Leave the Corosync groups of the waiting nodes and of the pairs."""
         for group in (self._group, *self._keepers.values()):
             group.close()

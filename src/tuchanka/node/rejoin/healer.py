@@ -75,46 +75,55 @@ class Healer:
             if settings != self.observer.settings:
                 self.observer.leave_exchange()
                 self.observer = Observer(self.machine, settings)
-            own, peers = await self._observe(settings, seems_healthy=primaries is not None)
-            if not settings.rejoins and "pacemaker" in own.units:
+            facts, peers = await self._observe(settings, seems_healthy=primaries is not None)
+            if not settings.rejoins and "pacemaker" in facts.units:
                 return 0
-            decision = decide(own, peers, state.read_record() if settings.rejoins else Record(refusal=self.refusal))
+            decision = decide(facts, peers, state.read_record() if settings.rejoins else Record(refusal=self.refusal))
             if decision.state is State.WORKING:
-                await self._confirm_health(own, primaries)
+                await self._confirm_health(facts, primaries)
                 return 0
             self._enter(decision)
-            if own.sealed and not keeps_seals(decision.state, time.monotonic() - self.began):
+            if facts.sealed and not keeps_seals(decision.state, time.monotonic() - self.began):
                 await self.machine.run(["sh", "-c", files.DROP_SEALS], timeout=SEALED_S)
                 continue
             needs_person = decision.state.value.owner == "an administrator"
             if decision.state in ACTIONS:
-                needs_person = not await self._attempt(decision, own)
+                needs_person = not await self._attempt(decision, facts)
             # A peer that boots later must still learn of the copy that contradicts it, or that yields to it.
-            has_news = decision.is_final or bool(own.rebuilding)
+            has_news = decision.is_final or bool(facts.rebuilding)
             is_telling = has_news and self.observer.exchange is not None
-            may_resume = decision.state is State.SUSPENDED and "pacemaker" in own.units  # or the report would be late
+            may_resume = (
+                decision.state is State.SUSPENDED and "pacemaker" in facts.units
+            )  # or the report would be late
             if needs_person and not (is_telling or may_resume):
                 await self._leave_corosync()
                 return RestoreRefused.exit_status
             if decision.state is State.PAUSED:
                 await self._leave_corosync()
-            if own.has_waited(State.PAUSED, RUN_S):
+            if facts.has_waited(State.PAUSED, RUN_S):
                 return 0
-            await self._pause(own)
+            await self._pause(facts)
 
     async def _observe(self, settings: NodeSettings, *, seems_healthy: bool) -> tuple[NodeFacts, Peers]:
-        """Probe this node and its peers. While fencing is awaited, stop asking peers at its deadline."""
-        now, homes = time.monotonic(), {kept.name: kept.home for kept in settings.instances}
-        own = NodeFacts(settings.node, settings.cluster, homes, rested_s=now - self.attempted_at)
-        own = self.course.describe(own, now)
+        """Return the facts of this node and of its peers. A wait for fencing limits the time for the peers' probes.
+
+        ``seems_healthy``: the process table shows every copy as a primary or streaming.
+        """
+        now, homes = time.monotonic(), {instance.name: instance.home for instance in settings.instances}
+        facts = NodeFacts(settings.node, settings.cluster, homes, rested_s=now - self.attempted_at)
+        facts = self.course.describe(facts, now)
         fenced_at = self.began + settings.fenced_s
         awaits_fencing = self.state is State.AWAITING_FENCING and now < fenced_at
         self.observer.probe_deadline = fenced_at if awaits_fencing else math.inf
-        own, peers = await self.observer.observe(own, seems_healthy=seems_healthy)
-        return replace(own, is_fenced=time.monotonic() >= fenced_at), peers
+        facts, peers = await self.observer.observe(facts, seems_healthy=seems_healthy)
+        return replace(facts, is_fenced=time.monotonic() >= fenced_at), peers
 
     def _enter(self, decision: Decision) -> None:
-        """Record the decision's state, persist a final refusal, and report the state."""
+        """Make the decision's state the current one, store a refusal that is final, and publish the state.
+
+        Nothing is published for a restore, which reports its own steps, or for a short state that would clear the
+        alarm about a long wait for a primary.
+        """
         Path(files.HEALTHY_SINCE).unlink(missing_ok=True)
         self.course = self.course.enter(decision.state, time.monotonic())
         self.refusal = decision.reason if decision.is_final else ""
@@ -142,7 +151,7 @@ class Healer:
         self.said = text
 
     async def _attempt(self, decision: Decision, own: NodeFacts) -> bool:
-        """Act, record a failure, and say whether the node may go on without an administrator."""
+        """Carry out the decision on this node (``own``), and record a failure; false if a person is needed."""
         settings = self.observer.settings
         self.observer.leave_exchange()
         if decision.state in {State.ANNOUNCING, State.STEPPING_ASIDE}:
@@ -172,7 +181,10 @@ class Healer:
         return True
 
     async def _pause(self, own: NodeFacts) -> None:
-        """Wait for the next round. Asking Pacemaker is costly, so the process table shows when that is worth it."""
+        """Sleep until the next round, or until a peer has news or this node (``own``) looks healthy.
+
+        Asking Pacemaker is costly, so health is first read from the process table. Most actions need no sleep.
+        """
         if self.state in ACTIONS and not (self.state in STARTS and self.observer.settings.rejoins):
             return
         # Corosync refuses a new client while it forms the very membership that the node waits for.
@@ -205,18 +217,25 @@ class Healer:
                 await self.machine.run(["sh", "-c", files.LEAVE])
 
     async def _confirm_health(self, own: NodeFacts, primaries: str | None) -> None:
-        """Record that the node works, prepare its primaries for rewinds, and drop an attempt's old data."""
-        for kept in self.observer.settings.instances:
-            if kept.name in own.primaries:
-                await prepare_primary(self.machine, kept)
-            elif state.read_record().failures and Path(kept.paths.old).exists():
-                await handle(self.machine, kept.paths, "drop-old")
+        """Record that the node is healthy, prepare its primaries for pg_rewind, and delete data left by a restore.
+
+        ``own`` are the node's facts. ``primaries`` has their process IDs, which are stored as prepared.
+        """
+        for instance in self.observer.settings.instances:
+            if instance.name in own.primaries:
+                await prepare_primary(self.machine, instance)
+            elif state.read_record().failures and Path(instance.paths.old).exists():
+                await handle(self.machine, instance.paths, "drop-old")
         replace_text(files.PREPARED, primaries or "")
         state.record_health()
 
 
 def heal_node(glance: Glance) -> int:
-    """Run the automatic rejoin of a node that has been in its cluster, and return the exit status."""
+    """Run the automatic rejoin of a node that has been in its cluster, and return the exit status.
+
+    ``glance`` is a cheap health check, which returns ``None`` unless all copies serve. Errors are reported, and
+    retried for ``RUN_S``.
+    """
     began = time.monotonic()
     while time.monotonic() < began + RUN_S:
         try:

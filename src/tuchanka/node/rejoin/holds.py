@@ -51,7 +51,11 @@ def find_suspension(cib: str, node: str, instances: Collection[str]) -> str:
 
 
 async def find_damage(machine: Runner, settings: NodeSettings) -> str:
-    """Record and return the damage that the agent or a server has reported since the node worked; or empty."""
+    """Return the storage failure or corruption reported since the node was last healthy, or "".
+
+    The resource agent leaves a file, and the servers' errors are in the journal. The first error is also stored in a
+    file, because the journal may not survive a reset.
+    """
     if Path(files.STORAGE_FAILED).exists():
         return "its storage has failed a write"
     age_s = state.measure_age(files.WANTED)

@@ -98,7 +98,7 @@ class Observer:
             await _await_unless(asyncio.sleep(seconds - POLL_S), has_news)
 
     def leave_exchange(self) -> None:
-        """Stop announcing this node's copies to its peers."""
+        """Leave the Corosync group in which waiting nodes describe their copies to each other."""
         if self.exchange:
             self.exchange.close()
         self.exchange = None
@@ -141,7 +141,11 @@ class Observer:
         return replace(facts, pending_s=now - self._pending_since, is_spared=self._membership.is_spared)
 
     async def _probe_servers_and_copies(self, facts: NodeFacts) -> tuple[NodeFacts, Peers]:
-        """Probe the disks and all servers. If the node may have to start the cluster, also compare the copies."""
+        """Return this node's facts and its peers', after probing the disks and all PostgreSQL servers.
+
+        If the node may have to start the cluster, also inspect its copies and exchange them with the peers by
+        Corosync.
+        """
         facts = await self._probe_storage(facts)
         peers = await self._probe_peers()
         instances = self.settings.instances
@@ -219,7 +223,7 @@ class Observer:
         return next(failures, "unknown")
 
     async def _inspect_copies(self, facts: NodeFacts) -> NodeFacts:
-        """Add the node's usable copies to the facts, and the pairs' marks if a restore was interrupted."""
+        """Add the node's usable data directories to the facts; after an interrupted restore, the pairs' state too."""
         for instance in self.settings.instances:
             is_sealed = instance.name in facts.sealed and await self._has_server(instance.paths.data)
             await self._refresh_copy(instance, is_sealed=is_sealed)
@@ -252,13 +256,13 @@ class Observer:
             raise TuchankaError(f"the WAL of {name} can't be read")
 
     def _join_exchange(self, facts: NodeFacts) -> Exchange:
-        """Return the exchange, which is joined if necessary, and take in the peers' announcements."""
+        """Join the Corosync group in which waiting nodes compare copies, read its messages, and return it."""
         self.exchange = self.exchange or Exchange(facts.node, facts.pairs)
         self._announcements = self.exchange.receive()
         return self.exchange
 
     def _add_membership(self, facts: NodeFacts, peers: Peers) -> Peers:
-        """Return the peers with what Corosync's membership and the exchange tell of each."""
+        """Return the peers with whether each is in Corosync, runs Pacemaker, waits too, or is taking over."""
         exchange, (members, running, _) = self._join_exchange(facts), self._membership
         is_taking_over, waiting = exchange.is_peer_taking_over(), members - running
         return {
@@ -319,7 +323,10 @@ class Observer:
     async def _describe_copy(
         self, instance: KeptInstance, facts: NodeFacts, of_peers: Mapping[str, Announcement]
     ) -> Announcement:
-        """Return the announcement of this node's copy, with a hash of the WAL that its peers must have, too."""
+        """Return the description of this node's copy for its peers, with a hash of the WAL that all should share.
+
+        ``of_peers`` has the peers' descriptions, which determine the LSN at which that WAL ends.
+        """
         inspected, copy = self.copies[instance.name], facts.copies[instance.name]
         copies = {facts.node: copy} | {peer: announcement.copy for peer, announcement in of_peers.items()}
         common_end, wal_hash = find_common_ends(copies).get(facts.node, 0), ""
@@ -330,7 +337,7 @@ class Observer:
 
 
 def _read_holds(facts: NodeFacts) -> NodeFacts:
-    """Add to the facts what holds the rejoin back: a command, a stop, a CIB rule, sealed (suspended) servers."""
+    """Return the facts with what blocks the rejoin: a running command, a manual stop, a CIB rule, frozen servers."""
     return replace(
         facts,
         suspension=holds.find_suspension(read_text(CIB), facts.node, facts.homes),
@@ -357,7 +364,7 @@ async def _await_unless(work: Coroutine[None, None, T], is_needless: Callable[[]
 def _select_announcements(
     announcements: Mapping[str, Mapping[str, Announcement]], instance: KeptInstance, waiting: Collection[str]
 ) -> dict[str, Announcement]:
-    """Return peer → its announcement of an instance, for the ``waiting`` peers that keep this instance."""
+    """Return peer → its description of its copy of ``instance``, for the ``waiting`` peers that have sent one."""
     peers = (peer for peer in instance.others if peer in waiting and instance.name in announcements.get(peer, ()))
     return {peer: announcements[peer][instance.name] for peer in peers}
 

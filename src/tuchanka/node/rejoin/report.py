@@ -18,7 +18,7 @@ class RejoinReport(NamedTuple):
 
     @property
     def text(self) -> str:
-        """The reason with the state."""
+        """The reason for the rejoin's state in one line, with that state and who is in charge of the servers."""
         return f"{self.reason} (state: {self.state}; owner: {self.owner})" if self.state else self.reason
 
     @property
@@ -28,12 +28,12 @@ class RejoinReport(NamedTuple):
 
 
 def format_report(report: RejoinReport) -> str:
-    """Return the text of the file."""
+    """Return the rejoin's report as the line of JSON that its status file holds."""
     return json.dumps(report._asdict()) + "\n"
 
 
 def parse_report(text: str) -> RejoinReport:
-    """Read the file, which a healthy node lacks; a text that is no report gives an empty report."""
+    """Parse the rejoin's status file, which a healthy node lacks; an invalid text gives an empty report."""
     with suppress(ValueError, KeyError, TypeError):
         members = json.loads(text.strip().rpartition("\n")[2])  # the previous release writes a sentence first
         return RejoinReport(*(members[name] for name in RejoinReport._fields))._replace(remedy=(*members["remedy"],))
