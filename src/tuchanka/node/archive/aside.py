@@ -75,7 +75,7 @@ class Aside:
 
     @property
     def making(self) -> str:
-        """The marker file that exists while the temporary server is being made; it holds the copy's major version."""
+        """The path of the file that exists while the temporary server is being made, and has its major version."""
         return f"{self.paths.data}.making"
 
 
@@ -136,7 +136,11 @@ async def recover_aside(
     note: Note,
     finish: Callable[[Recovered], Awaitable[Recovered]],
 ) -> Recovered:
-    """Recover a verified copy to ``point``, run ``finish`` on its server, and stop it; resumes a killed call."""
+    """Restore a temporary copy beside the live instance to ``point``, run ``finish`` on it, and stop it.
+
+    Its pg_hba.conf admits ``subnet``, and ``note`` gets the progress. A killed call is resumed; after a failed
+    recovery, the copy is deleted.
+    """
     paths, original, settings = aside.locate_for_version(point.version), aside.original, ""
     if paths.version != original.version:
         show = ["sh", "-c", 'cat "$0"/postgresql.base.conf "$0"/postgresql.conf', original.config]
@@ -165,7 +169,10 @@ async def recover_aside(
 
 
 async def _can_resume(copy: IsolatedCopy, port: int) -> bool:
-    """Say whether the replay can go on; not with another port, nor with tablespaces that only the replay knew."""
+    """Say whether an interrupted recovery of this copy can continue its WAL replay without a new restore.
+
+    It can't if the backup's restore is incomplete, the server runs on another port, or the replay made tablespaces.
+    """
     machine, paths = copy.machine, copy.paths
     if not await resume_restore(machine, paths, list_options(copy.point), copy.note):
         return False
@@ -187,7 +194,7 @@ async def _serve(machine: Runner, aside: Aside, paths: InstancePaths) -> None:
 
 
 async def stop_aside(machine: Runner, aside: Aside) -> None:
-    """Stop the server's unit, if it runs."""
+    """Stop the temporary server beside an instance and its systemd unit, if they run."""
     stop, paths = ["systemctl", "stop", f"{aside.unit}.service"], aside.paths
     if await pg_ctl.port(machine, paths):  # systemd would wait for the sessions to end, and then kill the server
         await pg_ctl.stop(machine, paths, check=False)

@@ -51,12 +51,12 @@ async def info(machine: Runner, instance: str) -> Info:
     """Return the instance's backups and newest WAL. An unmounted file system counts as unavailable."""
     answer = await ask(machine, pgbackrest.info_command(instance))
     try:
-        found = pgbackrest.parse_info(answer, get_repository(machine).name)
+        catalogue = pgbackrest.parse_info(answer, get_repository(machine).name)
     except (ValueError, KeyError, TypeError) as error:
         raise Unavailable(f"the output of 'pgbackrest info' can't be parsed ({error!r})") from error
-    if not found.exists:  # pgBackRest says the same of an empty mount point
+    if not catalogue.exists:  # pgBackRest says the same of an empty mount point
         await ask(machine, probe_command(instance))
-    return found
+    return catalogue
 
 
 def probe_command(instance: str) -> list[str]:
@@ -65,20 +65,20 @@ def probe_command(instance: str) -> list[str]:
 
 
 async def must_answer(machine: Runner, node: str, instance: str) -> Info:
-    """Return ``info``, or raise a ``DeploymentError`` that names the node."""
+    """Return the instance's catalogue from ``pgbackrest info``, or raise ``DeploymentError`` for ``node``."""
     with require_archive(node, instance):
         return await info(machine, instance)
 
 
 async def choose_repository(machine: Runner, instance: str) -> tuple[Runner, Info]:
-    """Return a client of the readable repository that has a backup and the newest WAL, and its ``info``."""
+    """Return a runner for the readable repository with a backup and the newest WAL, and its catalogue."""
     stored, _ = await try_each(machine, partial(info, instance=instance))
     best = max(stored, key=lambda repository: (bool(stored[repository].backups), stored[repository].newest))
     return use_repository(machine, best), stored[best]
 
 
 async def read_any_repository(machine: Runner, instance: str) -> Info:
-    """Return the ``info`` of ``choose_repository``, or raise ``DeploymentError``."""
+    """Return the catalogue of the readable repository with a backup and the newest WAL; or ``DeploymentError``."""
     with require_archive(machine.name, instance):
         return (await choose_repository(machine, instance))[1]
 
@@ -120,7 +120,7 @@ async def _has_history(machine: Runner, instance: str, found: Info, timeline: in
 
 
 async def read_way(machine: Runner, instance: str, found: Info, timeline: int, timelines: Collection[int]) -> Lineage:
-    """Return the lineage of a timeline; ``timelines`` are those whose history the archive has.
+    """Return a timeline with its ancestors and switch points; ``timelines`` are those with an archived history.
 
     A damaged history counts as missing.
     """
@@ -132,9 +132,10 @@ async def read_way(machine: Runner, instance: str, found: Info, timeline: int, t
 
 
 async def find_reused_timeline(machine: Runner, instance: str, found: Info, way: Lineage) -> int:
-    """Return the number under which the archive has another timeline than the lineage, or 0.
+    """Return a timeline ID whose archived history contradicts ``way``, the data's timeline ancestry; else 0.
 
-    The newest history that the archive has decides: its writer has compared the earlier histories.
+    Another primary has then used that ID. The newest archived history decides: its writer has compared the earlier
+    ones. ``found`` is the archive's catalogue.
     """
     if not way.left or not found.archive_id:
         return 0
@@ -172,7 +173,7 @@ async def push_file(machine: Runner, instance: str, path: str, timeout: float = 
 
 
 async def find_last_segment(machine: Runner, instance: str, found: Info, timeline: int) -> Segment | None:
-    """Return a timeline's last archived segment."""
+    """Return a timeline's last segment in the archive whose catalogue is ``found``; ``None`` if it has none."""
     folders = await list_wal_folders(machine, instance, found, timeline)
     for folder in reversed(folders):  # in a file system, the last folder may have no complete file
         if files := await list_wal_files(machine, instance, found.archive_id, folder, found.segment_bytes):
@@ -181,7 +182,7 @@ async def find_last_segment(machine: Runner, instance: str, found: Info, timelin
 
 
 async def list_history_files(machine: Runner, instance: str, found: Info) -> dict[str, Any]:
-    """Return name → attributes for the archive's timeline histories, and for ``CHOICE``."""
+    """Return name → attributes for the archive's timeline history files, and its record of the chosen timeline."""
     only = f"--filter=^([0-9A-F]{{8}}\\.history|{pgbackrest.CHOICE})$"
     return await list_folder(machine, instance, f"archive/{instance}/{found.archive_id}", only)
 
@@ -210,7 +211,7 @@ async def list_folder(machine: Runner, instance: str, path: str, *options: str) 
 
 
 async def ask(machine: Runner, command: Sequence[str], stdin: bytes = b"") -> str:
-    """Return the output of a pgBackRest command, within ``ASK_S``."""
+    """Run a pgBackRest command as postgres, and return its output; a failure or a timeout raises ``Unavailable``."""
     try:
         return (await machine.run(command, stdin=stdin, user="postgres", timeout=ASK_S)).stdout
     except DeadlineExceeded as error:
@@ -229,27 +230,27 @@ async def look_at_archive(
     ``way`` is the primary's lineage, ``last`` its current segment number, and ``size`` the segment size in bytes.
     """
     try:
-        machine, found = await choose_repository(machine, instance)
-        if reused := await find_reused_timeline(machine, instance, found, way):
+        machine, catalogue = await choose_repository(machine, instance)
+        if reused := await find_reused_timeline(machine, instance, catalogue, way):
             return ArchiveSeen(problem=f"has another primary's timeline {reused}")
         # Without the history of the primary's timeline, a backup would be recovered along an abandoned timeline.
         backup = (
-            way.last(found)
-            if found.archive_id and await _has_history(machine, instance, found, way.timeline)
+            way.last(catalogue)
+            if catalogue.archive_id and await _has_history(machine, instance, catalogue, way.timeline)
             else None
         )
         begins = parse_segment(backup.first, size) if backup else None
         numbers = [number for number in (reached, begins.number if begins else None) if number is not None]
-        if not found.archive_id or not numbers:
+        if not catalogue.archive_id or not numbers:
             return ArchiveSeen()
         files = list_expected_segments(Segment(0, min(numbers)), Segment(way.timeline, last + 1), way.left, size)
         folders = pgbackrest.folders(segment_name(segment, size) for segment in files)
-        there = await list_segments(machine, instance, found.archive_id, folders, size)
+        archived = await list_segments(machine, instance, catalogue.archive_id, folders, size)
     except Unavailable as error:
         return ArchiveSeen(problem=str(error))
     if backup is None or begins is None:
-        return ArchiveSeen(there)
-    return ArchiveSeen(there, backup.label, begins)
+        return ArchiveSeen(archived)
+    return ArchiveSeen(archived, backup.label, begins)
 
 
 # --- Which WAL segments an archive lacks. Pure
@@ -274,12 +275,12 @@ def list_missing_segments(
     wanted: Collection[Segment], archived: Collection[Segment], waiting: Collection[Segment]
 ) -> tuple[Segment, ...]:
     """Return what the archive lacks, in order; what waits to be archived isn't missing."""
-    there = {*archived, *waiting}
-    return tuple(segment for segment in wanted if segment not in there)
+    present = {*archived, *waiting}
+    return tuple(segment for segment in wanted if segment not in present)
 
 
 def find_last_contiguous(wanted: Collection[Segment], archived: Collection[Segment]) -> Segment | None:
-    """Return the last file up to which nothing is missing."""
+    """Return the last of the ordered ``wanted`` segments before the first that is not archived, or ``None``."""
     last = None
     for segment in wanted:
         if segment not in archived:
@@ -323,15 +324,16 @@ class WrittenLog:
 
     @property
     def way(self) -> Lineage:
-        """The primary's lineage."""
+        """The primary's timeline, with its ancestors and the LSNs at which they were left."""
         return Lineage(self.current.timeline, self.history)
 
 
 def list_inherited_segments(local: Iterable[Segment], found: Info, log: WrittenLog) -> list[Segment]:
     """Return the ``local`` segments of earlier timelines that a recovery from any backup may need.
 
-    A predecessor may not have archived them, even if they precede the last backup: an administrator's backup can end
-    before the keeper's first run after a failover.
+    ``found`` is the archive's catalogue, and ``log`` the primary's WAL state. A former primary may not have archived
+    these segments, even if they precede the last backup: a manual backup can end before archive-keeper's first run
+    after a failover.
     """
     firsts = segments((backup.first for backup in found.backups if log.way.has(backup)), log.segment_bytes)
     oldest = min((first.number for first in firsts), default=log.current.number)
@@ -339,22 +341,20 @@ def list_inherited_segments(local: Iterable[Segment], found: Info, log: WrittenL
 
 
 async def read_written_wal(machine: Runner, port: int) -> WrittenLog:
-    """Query the machine's primary; raise ``DeploymentError`` if its timeline history is missing."""
-    found = json.loads((await psql(machine, port, WRITTEN)).stdout)
-    size = int(found["segment"])
-    current = parse_segment(found["current"], size)
-    if current is None or (current.timeline > 1 and not found["history"]):
-        raise DeploymentError(
-            f"the timeline history file for {found['current']} is not in pg_wal", where=machine.name
-        )
+    """Query a primary's current segment, timeline history and archiver; ``DeploymentError`` if it has no history."""
+    row = json.loads((await psql(machine, port, WRITTEN)).stdout)
+    size = int(row["segment"])
+    current = parse_segment(row["current"], size)
+    if current is None or (current.timeline > 1 and not row["history"]):
+        raise DeploymentError(f"the timeline history file for {row['current']} is not in pg_wal", where=machine.name)
     return WrittenLog(
         current=current,
         segment_bytes=size,
-        history=parse_history(found["history"]),
-        waiting=segments(found["waiting"], size),
-        archived=found["archived"],
-        age_s=None if found["age"] is None else round(float(found["age"]), 1),
-        failing=bool(found["failing"]),
+        history=parse_history(row["history"]),
+        waiting=segments(row["waiting"], size),
+        archived=row["archived"],
+        age_s=None if row["age"] is None else round(float(row["age"]), 1),
+        failing=bool(row["failing"]),
     )
 
 

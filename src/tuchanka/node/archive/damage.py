@@ -46,14 +46,14 @@ def find_culprit(label: str, output: str) -> str:
 
 
 def mark_backups(found: Info, names: frozenset[str]) -> Info:
-    """Mark the named backups, and the backups that are based on them. Pure."""
+    """Return the catalogue ``found`` with the named backups, and those based on them, flagged as damaged. Pure."""
     backups = (replace(backup, damaged=backup.label.startswith((*names,))) for backup in found.backups)
     former = (mark_backups(version, names) for version in found.former)
     return replace(found, backups=(*backups,), former=(*former,), damaged=names)
 
 
 def find_unreplaced(found: Info) -> str:
-    """Return the damaged backup or segment that keeps the newest backup from reaching the present, if any. Pure."""
+    """Return the name of the newest backup if it is damaged, else of the first damaged segment since, or "". Pure."""
     if found.last is None:
         return ""
     segments = (name for name in found.damaged if not LABEL.match(name) and found.last.first <= name <= found.newest)
@@ -61,12 +61,12 @@ def find_unreplaced(found: Info) -> str:
 
 
 async def read_marked_info(machine: Runner, instance: str) -> Info:
-    """Return ``info`` with the recorded damage."""
+    """Return the catalogue from ``pgbackrest info``, with the backups and segments flagged that are known damaged."""
     return await add_damage(machine, instance, await info(machine, instance))
 
 
 async def add_damage(machine: Runner, instance: str, found: Info) -> Info:
-    """Return the contents with the recorded damage."""
+    """Return the catalogue ``found`` with the backups and segments flagged that the repository records as damaged."""
     if not found.exists:
         return found
     listed = await list_folder(machine, instance, f"checks/{instance}")

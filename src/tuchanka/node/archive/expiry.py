@@ -26,7 +26,10 @@ class Expiry:
 
 
 def plan_expiry(found: Info, keep_s: int, now: float) -> Expiry | None:
-    """Return what pgBackRest's ``expire`` deletes at ``now``; ``None`` if no full backup is older than ``keep_s``."""
+    """Return what ``pgbackrest expire`` deletes from the catalogue ``found`` with a retention of ``keep_s``.
+
+    Return ``None`` if no full backup is older than that at ``now``.
+    """
     backups = (*found.pre_upgrade_backups, *found.backups)
     old = [backup for backup in backups if backup.kind == "full" and backup.ended < int(now) - keep_s]
     if not old:
@@ -36,7 +39,12 @@ def plan_expiry(found: Info, keep_s: int, now: float) -> Expiry | None:
 
 
 def can_expire(found: Info, expiry: Expiry, way: Lineage, outcomes: Collection[Outcome], now: float) -> bool:
-    """Say whether a good backup is left after the expiry; ``outcomes`` of backup checks count only for a week."""
+    """Say whether a good backup remains in the catalogue ``found`` after the expiry.
+
+    The last undamaged backup on ``way``, the primary's timeline ancestry, must stay. Nothing expires while the newest
+    full backup has bad pages and an older one has none, or while the ``outcomes`` of the last week's backup checks
+    doubt the newest backup.
+    """
     if way.last(found.without_damaged()) in expiry.expired or expiry.oldest.damaged:
         return False
     are_faulty = [backup.failed for backup in found.backups if backup.kind == "full"]
@@ -60,7 +68,7 @@ async def _empty_largest_files(machine: Runner, instance: str, backup: Backup) -
 
 
 async def expire(machine: Runner, instance: str, expiry: Expiry) -> bool:
-    """Delete what has expired. Return false if a backup is running, or raise ``DeploymentError``.
+    """Delete the expired backups and WAL; false if a running backup has the lock, ``DeploymentError`` on failure.
 
     pgBackRest writes its new catalogue before it deletes any data, which can fail on a full disk. The data of the
     expired backups is then deleted first.

@@ -35,7 +35,7 @@ class IsolatedCopy:
     note: Note
 
     async def restore(self) -> None:
-        """Copy the backup, and move its postgresql.auto.conf to ``apart.altered``."""
+        """Restore the backup into the copy's directory, and move its postgresql.auto.conf out of the way."""
         paths, options, backup = self.paths, list_options(self.point), self.point.backup
         await storage.run_as_root(self.machine, "give", (paths.config,))
         self.note(f"copying the backup {backup.label}")
@@ -47,7 +47,10 @@ class IsolatedCopy:
         await restore_backup(client, self.original, options, self.note, backup=backup, afterwards=finish, aside=paths)
 
     async def replay(self, port: int, finish: Callable[[Recovered], Awaitable[Recovered]]) -> Recovered:
-        """Replay the WAL with the copy's configuration, verify the result, ``finish`` it, and stop the server."""
+        """Replay the WAL on ``port``, verify the end point, run ``finish`` on the server, stop it; return the result.
+
+        Tablespaces that the replay has created end up in the copy's own directories.
+        """
         machine, paths, floor = self.machine, self.paths, measure_reserve(self.point.backup.size) // 4
         log = f"{paths.data}/server.log"
         recovery = Recovery(machine, paths, self.original.instance, port, self.point, log, self.note, floor)
@@ -62,7 +65,10 @@ class IsolatedCopy:
         return recovered
 
     async def _locate_tablespaces(self) -> dict[str, str]:
-        """The backup knows the locations of its own tablespaces, and the links still name those of later ones."""
+        """Return OID → location in the live instance for each tablespace of the copy.
+
+        The backup's metadata has the locations of its own tablespaces, and the links still name those of later ones.
+        """
         find = ["find", f"{self.paths.data}/pg_tblspc", "-type", "l", "-printf", "%f %l\\n"]
         links = dict(re.findall(r"(\d+) (/.*)", (await self.machine.run(find, user="postgres")).stdout))
         if not links:

@@ -93,7 +93,7 @@ RESTS_S = (900, 240, 60)
 
 
 def main() -> int:
-    """Run once for the instance that the argument names; return the exit status."""
+    """Maintain the archive once for the instance that the argument names; return the exit status."""
     if len(sys.argv) != 2:
         return report_exit("usage: archive-keeper INSTANCE", MISUSED)
     return run(ThisMachine(""), read_entry(KEPT, sys.argv[1], KeptInstance))
@@ -122,35 +122,42 @@ def _report_failure(instance: str, why: str) -> int:
 
 
 async def maintain_archive(machine: Runner, kept: KeptInstance) -> None:
-    """Create or upgrade the archive, expire old backups, push missing WAL, and take the backup that is due."""
+    """Create or upgrade the archive of the instance ``kept``, expire backups, push missing WAL, and back up if due.
+
+    Nothing is done unless the cluster has promoted this copy. The results go to status files.
+    """
     began = int(time.time())
     if why := await explain_missing_permit(machine, kept.instance, kept.paths.data):
         _note(f"{kept.name}: nothing is archived, because {why}")
         return
-    found = await read_marked_info(machine, kept.instance)
-    if obstacle := await find_write_obstacle(machine, kept.instance, kept.port, kept.postgresql, found):
+    catalogue = await read_marked_info(machine, kept.instance)
+    if obstacle := await find_write_obstacle(machine, kept.instance, kept.port, kept.postgresql, catalogue):
         _publish(kept.name, "window", f"{kept.name}: {obstacle}")
         raise DeploymentError(obstacle, code="no-own-archive")
-    if not found.exists:
+    if not catalogue.exists:
         await create_stanza(machine, kept.instance)
         _note(f"{kept.name}: began the archive")
-        found = await read_marked_info(machine, kept.instance)
-    elif found.version != str(kept.postgresql):
+        catalogue = await read_marked_info(machine, kept.instance)
+    elif catalogue.version != str(kept.postgresql):
         await _run_pgbackrest(machine, pgbackrest.upgrade_command(kept.instance), ASK_S)
         _note(f"{kept.name}: the archive is for PostgreSQL {kept.postgresql} from now on")
-        found = await read_marked_info(machine, kept.instance)
-    _publish(kept.name, "faulty", find_faulty_backup(found))
+        catalogue = await read_marked_info(machine, kept.instance)
+    _publish(kept.name, "faulty", find_faulty_backup(catalogue))
     log = await read_written_wal(machine, kept.port)
-    way = log.way
+    lineage = log.way
     try:
-        await expire_old_backups(machine, kept.instance, found, way, time.time())
+        await expire_old_backups(machine, kept.instance, catalogue, lineage, time.time())
     finally:  # an archive that refuses deletions still gets its backups
-        rest_s = await complete_archive(machine, kept, found, log, way)
+        rest_s = await complete_archive(machine, kept, catalogue, log, lineage)
     _publish(kept.name, "rest", f"{began} {began + rest_s}")
 
 
 async def expire_old_backups(machine: Runner, instance: str, found: Info, way: Lineage, now: float) -> None:
-    """Delete what is older than ``keep``. Success is recorded until the next boot, so a killed expiry is repeated."""
+    """Delete the backups and WAL beyond the retention period, unless no good backup would remain.
+
+    ``found`` is the archive's catalogue, and ``way`` the primary's timeline ancestry. Success is recorded until the
+    next boot, so a killed expiry is repeated.
+    """
     keep_s = int(await read_option(machine, "repo1-retention-full")) * DAY_S
     name = get_repository(machine).qualify(instance)
     expiry, record = plan_expiry(found, keep_s, now), Path(SOCKETS, f"{name}.archive-expired")
@@ -165,7 +172,11 @@ async def expire_old_backups(machine: Runner, instance: str, found: Info, way: L
 
 
 async def complete_archive(machine: Runner, kept: KeptInstance, found: Info, log: WrittenLog, way: Lineage) -> int:
-    """Push missing WAL, and take the backup that is due. Return for how many seconds nothing more is due."""
+    """Push missing WAL of the instance ``kept``, and take a due backup; return the seconds until more may be due.
+
+    ``found`` is the archive's catalogue, ``log`` the primary's WAL state, and ``way`` its timeline ancestry. The
+    status file "window" gets a warning if a restore can't reach the present.
+    """
     await wake_archiver(machine, kept)
     superseded = await confirm_timeline(machine, kept, found, way)
     gap, was_complete = await push_missing_wal(machine, kept, found, log, way)
@@ -200,7 +211,10 @@ async def _repair(machine: Runner, instance: str, found: Info) -> None:
 
 
 async def confirm_timeline(machine: Runner, kept: KeptInstance, found: Info, way: Lineage) -> str:
-    """Record the primary's timeline as the one that recoveries follow; return why they would not, or ""."""
+    """Record in the archive that recoveries follow the primary's timeline ancestry ``way``.
+
+    Return a warning if they follow another primary's later timeline instead, and otherwise "".
+    """
     if not found.archive_id:
         return ""
     chosen = (await record_timeline(machine, kept.instance, found, kept.paths.data, way)).chosen
@@ -223,9 +237,10 @@ async def wake_archiver(machine: Runner, kept: KeptInstance) -> None:
 async def push_missing_wal(
     machine: Runner, kept: KeptInstance, found: Info, log: WrittenLog, way: Lineage
 ) -> tuple[str, bool]:
-    """Push the WAL that the archive lacks since its last backup, and earlier WAL of a predecessor.
+    """Push the WAL that the archive lacks since its last backup, and earlier WAL of a former primary.
 
-    Return the first segment that is lost, and whether the archive lacked nothing. A new primary's slots retain its
+    ``found`` is the archive's catalogue, ``log`` the primary's WAL state, and ``way`` its timeline ancestry. Return
+    the first segment that is lost or "", and whether the archive lacked nothing. A new primary's slots retain its
     predecessor's WAL until the timeline is published here.
     """
     last = way.last(found)
@@ -325,7 +340,10 @@ def _find_first_unchecked(instance: str, last: Backup, log: WrittenLog) -> Segme
 
 
 def _publish(instance: str, subject: str, text: str) -> None:
-    """Write a status file for the next run, check.sh.j2, hazards.sh, is_due.sh or wal_slots.pl; "" deletes it."""
+    """Write ``text`` to the status file ``INSTANCE.archive-SUBJECT``, or delete that file if the text is empty.
+
+    The next run reads these files, as do check.sh.j2, hazards.sh, is_due.sh and wal_slots.pl.
+    """
     file = Path(SOCKETS, f"{instance}.archive-{subject}")
     if text:
         file.write_text(f"{text}\n", encoding="utf-8")

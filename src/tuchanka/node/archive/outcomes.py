@@ -43,12 +43,12 @@ class Outcome:
 
 
 def find_faulty_backup(found: Info) -> str:
-    """Return the label of the newest backup, or of its full backup, if that backup has damaged pages."""
+    """Return the label of the newest full backup, or else the newest backup, if it has bad page checksums; or ""."""
     return next((backup.label for backup in (found.last_full, found.last) if backup and backup.failed), "")
 
 
 def parse_outcome(text: str) -> Outcome:
-    """Read a stored outcome. A damaged one makes its check due."""
+    """Parse the stored result of a scheduled backup check; invalid JSON gives a result that makes the check due."""
     try:
         stored = json.loads(text)
         return Outcome(**{field.name: stored[field.name] for field in fields(Outcome)})
@@ -57,7 +57,7 @@ def parse_outcome(text: str) -> Outcome:
 
 
 async def read_outcomes(machine: Runner, instance: str) -> dict[Check, Outcome]:
-    """Return the outcomes that the archive has, or raise ``Unavailable``."""
+    """Return the last result of each scheduled check (verify, test restore), or raise ``Unavailable``."""
     folder = f"checks/{instance}"
     names = await list_folder(machine, instance, folder)
     return {
@@ -70,6 +70,6 @@ async def read_outcomes(machine: Runner, instance: str) -> dict[Check, Outcome]:
 
 
 async def store_outcome(machine: Runner, instance: str, check: Check, outcome: Outcome) -> None:
-    """Store an outcome unencrypted, or raise ``Unavailable``."""
+    """Store the result of a scheduled backup check in the repository, unencrypted, or raise ``Unavailable``."""
     command = pgbackrest.command(instance, "--raw", "repo-put", f"checks/{instance}/{check}")
     await ask(machine, command, json.dumps(asdict(outcome)).encode())

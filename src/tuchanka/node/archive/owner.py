@@ -46,7 +46,7 @@ class StoredArchive:
 
 
 async def read_option(machine: Runner, name: str) -> str:
-    """Return an option of the node's pgbackrest.conf; ``repo1-path`` is the base path there."""
+    """Return an option of the repository's pgbackrest.conf, or "". Its ``repo1-path`` is above all archives."""
     return (await ask(machine, ["sed", "-n", f"s/^{name}=//p", get_repository(machine).locate(CONF)])).strip()
 
 
@@ -94,9 +94,10 @@ async def _list_below(machine: Runner, instance: str, base: str) -> dict[str, St
 
 
 def explain_waiting(instance: str, identifier: str, others: Sequence[StoredArchive]) -> str:
-    """Return why an instance must not begin an archive while ``others`` belong to other clusters, or "". Pure.
+    """Return why an instance must not begin an archive, or "" if it may. Pure.
 
-    The empty instance of a disaster recovery must get no backup, or that backup would be restored.
+    It must not if the ``others`` exist, and none has its system ``identifier``: the empty instance of a disaster
+    recovery must get no backup, or that backup would be restored.
     """
     if not others or any(other.found.identifier == identifier for other in others):
         return ""
@@ -106,6 +107,7 @@ def explain_waiting(instance: str, identifier: str, others: Sequence[StoredArchi
 
 
 def _describe_unarchived(instance: str, cause: str) -> str:
+    """Return the message that archiving is off for ``cause``, with the two commands that resolve that."""
     restore, begin = "tuchanka restore CLUSTER --from-archive --force", f"tuchanka archive begin {instance}"
     return f"nothing is archived, because {cause}; run '{restore}' to recover its data, or else '{begin}'"
 
@@ -137,13 +139,13 @@ async def find_write_obstacle(machine: Runner, instance: str, port: int, version
         return ""
     if found.identifier == identifier:
         timeline, _, history = (await psql(machine, port, PRIMARY_HISTORY)).stdout.strip().partition("|")
-        way = read_lineage(int(timeline, 16), history) if history else Lineage(1)
-        return await explain_reused_timeline(machine, instance, found, way)
+        lineage = read_lineage(int(timeline, 16), history) if history else Lineage(1)
+        return await explain_reused_timeline(machine, instance, found, lineage)
     return _describe_unarchived(instance, f"the archive belongs to another database cluster ({found.identifier})")
 
 
 async def explain_reused_timeline(machine: Runner, instance: str, found: Info, way: Lineage) -> str:
-    """Say why data with this lineage may not be archived; empty if the archive's histories agree with the lineage."""
+    """Return why data with the timeline ancestry ``way`` may not be archived; "" if the archived histories agree."""
     if reused := await find_reused_timeline(machine, instance, found, way):
         cause = f"the archive has another primary's timeline {reused}"
         return f"nothing is archived, because {cause}; run 'tuchanka archive begin {instance}'"
@@ -158,7 +160,11 @@ def raise_obstacle(node: str, obstacle: str) -> None:
 
 
 async def refuse_foreign_write(machine: Runner, instance: str, port: int, version: int, found: Info) -> None:
-    """Raise ``DeploymentError`` for what ``find_write_obstacle`` finds, and if the other archives can't be listed."""
+    """Raise ``DeploymentError`` if the server on ``port`` may not write to the archive with the catalogue ``found``.
+
+    It may not if the archive is another cluster's or has another primary's timeline, or if the archives can't be
+    listed. ``version`` is the server's major version.
+    """
     with require_archive(machine.name, instance):
         obstacle = await find_write_obstacle(machine, instance, port, version, found)
     raise_obstacle(machine.name, obstacle)

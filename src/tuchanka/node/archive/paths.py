@@ -55,7 +55,7 @@ class Repository:
         return "archive" if self.name == "first" else f"archive.{self.name}"
 
     def locate(self, path: str) -> str:
-        """Return where this repository has a file that the first repository has at ``path``."""
+        """Return this repository's counterpart of ``path``, a configuration file of the first repository."""
         return path if self.name == "first" else f"/etc/pgbackrest/{self.name}/{path.split('/', 3)[3]}"
 
     def qualify(self, instance: str) -> str:
@@ -76,7 +76,7 @@ class Repository:
         return [f"{name}={value}" for name, value in variables.items() if value]
 
     def redirect(self, argv: Sequence[str]) -> list[str]:
-        """Return the command with that environment."""
+        """Return the command with the environment variables that point pgBackRest at this repository."""
         return ["env", *self.environment, *argv] if self.environment else [*argv]
 
 
@@ -140,5 +140,5 @@ class KeptInstance:
 
 
 def keeper_json(kept: Sequence[KeptInstance]) -> str:
-    """Return the text of the archive keeper's settings: a ``KeptInstance`` for each unit's name."""
+    """Return the JSON settings of the program archive-keeper: the entries ``kept``, by their unit names."""
     return json.dumps({instance.name: asdict(instance) for instance in kept}, indent=2) + "\n"

@@ -24,12 +24,12 @@ async def explain_missing_permit(machine: Runner, instance: str, data: str) -> s
 
 
 async def refuse_without_permit(machine: Runner, instance: str, data: str) -> None:
-    """Raise ``DeploymentError`` unless the data may be archived."""
+    """Raise ``DeploymentError`` unless this data directory may write to the archive, as only a promoted copy may."""
     if why := await explain_missing_permit(machine, instance, data):
         what, hint = f"{instance} is not archived, because {why}", "run 'tuchanka status' to find the primary"
         raise DeploymentError(what, where=machine.name, hint=hint, code="no-archive-permit")
 
 
 async def waive_permit(machine: Runner, data: str) -> None:
-    """Delete a data directory's permit and standby marker, so that it may archive until a cluster manages it."""
+    """Delete the files that limit archiving to a promoted copy, so this data may archive until a cluster runs it."""
     await machine.run(["rm", "-f", f"{data}/{ARCHIVE_PERMIT}", f"{data}/{STANDBY_MARK}"], user="postgres")

@@ -87,7 +87,7 @@ class Info:
         return tuple(backup for version in self.former for backup in version.backups)
 
     def without_damaged(self) -> "Info":
-        """Return the same without the damaged backups."""
+        """Return this catalogue without the backups that are flagged as damaged."""
         return replace(self, backups=tuple(backup for backup in self.backups if not backup.damaged))
 
     @property
@@ -153,7 +153,7 @@ def info_command(stanza: str) -> list[str]:
 
 
 def backup_command(stanza: str, kind: Kind, *options: str, version: int = 0) -> list[str]:
-    """Return the command that makes a backup. It deletes nothing, because the keeper decides on the expiry."""
+    """Return the command that backs up PostgreSQL ``version``; the expiry is left to the program archive-keeper."""
     backup = command(stanza, *options, "--no-expire-auto", f"--type={kind}", "backup")
     return ["env", format_patient_environment(version), *backup]
 
@@ -182,17 +182,17 @@ def push_command(stanza: str, *path: str) -> list[str]:
 
 
 def parse_info(text: str, repository: str = FIRST.name) -> Info:
-    """Read the answer of ``info_command``.
+    """Return the catalogue of backups and WAL in the JSON output of ``pgbackrest info``.
 
     Raises:
         Unavailable: the store can't be asked.
         ValueError, KeyError, TypeError: it isn't what pgBackRest writes.
     """
     # With a wrong passphrase its message quotes random bytes as they are.
-    found = json.loads(text, strict=False)
-    if not found:
+    stanzas = json.loads(text, strict=False)
+    if not stanzas:
         return NOTHING
-    stanza = found[0]
+    stanza = stanzas[0]
     if stanza["status"]["code"] == OTHER:
         raise Unavailable(reason(stanza["repo"][0]["status"]["message"]))
     if stanza["status"]["code"] in NO_STANZA:
@@ -203,6 +203,7 @@ def parse_info(text: str, repository: str = FIRST.name) -> Info:
 
 
 def _parse_version(stanza: dict[str, Any], database: dict[str, Any], repository: str) -> Info:
+    """Return the catalogue of one ``db`` entry of ``pgbackrest info``; each major upgrade adds such an entry."""
     archives, backups = (
         [entry for entry in stanza[key] if entry["database"]["id"] == database["id"]] for key in ("archive", "backup")
     )
@@ -247,15 +248,15 @@ def reason(text: str) -> str:
     first = next((at for at, line in enumerate(lines) if "ERROR:" in line), 0)
     # What ends with a colon says why in the next line.
     words = " ".join(lines[first : first + 2] if lines and lines[first].endswith(":") else lines[first : first + 1])
-    told = re.sub(r"^(.*?ERROR: *)?(\[\d+\]: *)?(\[\w+\] *)?", "", words) or "it says nothing"
-    told = re.sub(r"raised from \w+-\d+ (tls )?protocol( on '.*?')?: ", "", told)
-    if warned := "valid repository" in told and re.findall(r"WARN: (.*)", text):
-        told = f"{told}: {warned[0]}"
+    cause = re.sub(r"^(.*?ERROR: *)?(\[\d+\]: *)?(\[\w+\] *)?", "", words) or "it says nothing"
+    cause = re.sub(r"raised from \w+-\d+ (tls )?protocol( on '.*?')?: ", "", cause)
+    if warned := "valid repository" in cause and re.findall(r"WARN: (.*)", text):
+        cause = f"{cause}: {warned[0]}"
     if NO_CATALOGUE.search(text):
-        return f"{told}; if both copies of that catalogue are lost, run 'tuchanka archive begin INSTANCE'"
-    if garbled := re.match(r"unable to load info file .*FormatError: .*?at line \d+", told):
+        return f"{cause}; if both copies of that catalogue are lost, run 'tuchanka archive begin INSTANCE'"
+    if garbled := re.match(r"unable to load info file .*FormatError: .*?at line \d+", cause):
         return f"{garbled[0]}: is the passphrase right?"
-    return f"{told}: check the node's clock" if re.search(r"not yet valid|has expired", told) else told
+    return f"{cause}: check the node's clock" if re.search(r"not yet valid|has expired", cause) else cause
 
 
 def complete_files(listed: Mapping[str, Any], segment_bytes: int) -> dict[Segment, Any]:

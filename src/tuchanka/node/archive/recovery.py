@@ -80,7 +80,7 @@ class BackupDamaged(DeploymentError):
         self.label = label
 
     async def record(self, client: Runner, instance: str) -> None:
-        """Add the backup to its repository's record, unless that is another deployment's."""
+        """Record the backup as damaged in its repository, unless that is another deployment's."""
         try:
             if not get_repository(client).path:
                 await record_damage(client, instance, self.label, self.what)
@@ -89,20 +89,23 @@ class BackupDamaged(DeploymentError):
 
 
 async def mark_stale_tablespaces(machine: Runner, paths: InstancePaths) -> list[str]:
-    """Return the locations in which a replay may have used old files. The next restore starts anew, without those."""
+    """Return the tablespace locations where the WAL replay may have met files of the lost data directory.
+
+    They are recorded, so that the next restore starts anew and deletes those files.
+    """
     argv = ["sh", "-c", STALE, "stale", paths.data, paths.rewinding, str(paths.version), RESTORED]
     return (await machine.run(argv, user="postgres")).stdout.splitlines()
 
 
 async def mark_half_changed(machine: Runner, paths: InstancePaths) -> None:
-    """Mark the data as half changed, before any of it is changed."""
+    """Flag the data as incomplete before a restore, in a marker file that takes over its tablespace links."""
     await storage.make_parents(machine, paths)
     argv = ["sh", "-c", MARK, "mark", paths.data, paths.rewinding]
     await run_long(machine, argv, user="postgres", what="the marking of the data directory as incomplete")
 
 
 def unmark_command(paths: InstancePaths, *further: str) -> Command:
-    """Return the command that removes the mark, and ``further`` marks with it, once all data is on the disk."""
+    """Return the command that syncs the data, then deletes its "incomplete" marker and the ``further`` files."""
     marks = " ".join((paths.rewinding, *further))
     return Command(["sh", "-c", f"sync -f {paths.data} && rm -f {marks} && sync -f {paths.data}"])
 
@@ -113,20 +116,23 @@ def strip_command(paths: InstancePaths) -> Command:
 
 
 def remember_command(paths: InstancePaths, options: Sequence[str]) -> Command:
-    """Return the command that ends a restore with these options, for ``resume_restore``."""
+    """Return the command that syncs the restored data, and marks a restore with these options as complete."""
     script = 'sync -f "${0%/*}" && echo "$1" > "$0"'
     return Command(["sh", "-c", script, f"{paths.data}/{RESTORED}", make_key(options)])
 
 
 async def resume_restore(machine: Runner, paths: InstancePaths, options: Sequence[str], note: Note) -> bool:
-    """Say whether a restore with these options is complete, after waiting for its unit; other work is stopped."""
+    """Say whether a backup was completely restored here with these pgBackRest options, so a replay can go on.
+
+    Such a restore that still runs is waited for, with progress to ``note``; any other job on the data is stopped.
+    """
     await wait_for_work(machine, paths, note, key=make_key(options))
-    found = await machine.run(["cat", f"{paths.data}/{RESTORED}"], user="postgres", check=False)
-    return found.stdout.strip() == make_key(options)
+    marker = await machine.run(["cat", f"{paths.data}/{RESTORED}"], user="postgres", check=False)
+    return marker.stdout.strip() == make_key(options)
 
 
 async def forget_restore(machine: Runner, paths: InstancePaths) -> None:
-    """Have the next restore begin with the backup again."""
+    """Delete the marker of a completed restore, so that the next recovery begins with the backup again."""
     await machine.run(["rm", "-f", f"{paths.data}/{RESTORED}"], user="postgres")
 
 
@@ -188,32 +194,35 @@ async def restore_backup(
 
 
 async def read_sound_backups(machine: Runner, instance: str) -> tuple[Info, Lineage]:
-    """Return a repository's undamaged contents and the cluster's newest lineage, or raise ``DeploymentError``."""
+    """Return the best repository's catalogue without damaged backups, and the newest timeline's ancestry.
+
+    If all backups are damaged, they are kept. An unreadable archive raises ``DeploymentError``.
+    """
     with require_archive(machine.name, instance):
-        client, found = await choose_repository(machine, instance)
-        found = await add_damage(client, instance, found)
-        sound = found.without_damaged()
-        return sound if sound.backups else found, await read_chosen_way(client, instance, found)
+        client, catalogue = await choose_repository(machine, instance)
+        catalogue = await add_damage(client, instance, catalogue)
+        undamaged = catalogue.without_damaged()
+        return undamaged if undamaged.backups else catalogue, await read_chosen_way(client, instance, catalogue)
 
 
 async def delta_restore(machine: Runner, paths: InstancePaths, note: Note = ignore_note) -> None:
-    """Make the data a standby's copy of the newest backup; until the end, the data is marked as half changed.
+    """Restore the newest backup over the data as a standby; until the end, a marker file flags it as incomplete.
 
     Raises:
         DeploymentError: the archive can't be read, or has no backup that leads to its newest timeline.
         CommandFailed, DeadlineExceeded: the restore failed.
     """
-    found, way = await read_sound_backups(machine, paths.instance)
+    catalogue, lineage = await read_sound_backups(machine, paths.instance)
     # By itself, pgBackRest may choose a backup of an abandoned timeline.
-    backup = way.last(found)
+    backup = lineage.last(catalogue)
     if backup is None:
-        what = f"{paths.instance} has no backup from which timeline {way.timeline} can be reached"
+        what = f"{paths.instance} has no backup from which timeline {lineage.timeline} can be reached"
         raise DeploymentError(what, where=machine.name, hint="run the command again", code="timeline-unreachable")
-    await restore_standby(machine, paths, backup, way.timeline, note)
+    await restore_standby(machine, paths, backup, lineage.timeline, note)
 
 
 async def restore_standby(machine: Runner, paths: InstancePaths, backup: Backup, timeline: int, note: Note) -> None:
-    """Make the data a standby's copy of this backup."""
+    """Stop the server, and restore the backup over its data, as a standby that follows ``timeline``."""
     options = [f"--set={backup.label}", f"--target-timeline={timeline}", "--type=standby"]
     await pg_ctl.stop(machine, paths, check=False)  # pgBackRest refuses the postmaster.pid that a power cut has left
     await mark_half_changed(machine, paths)

@@ -78,7 +78,11 @@ class Scope:
     def select(self, found: Info, target: Target) -> Info:
         """Return the archive's catalogue without the skipped backups; a target may name the only one. Pure."""
         named = (backup for backup in found.backups if target.backup in {"", backup.label})
-        usable = (own for own in named if not self.skipped & {(own.repository, ""), (own.repository, own.label)})
+        usable = (
+            candidate
+            for candidate in named
+            if not self.skipped & {(candidate.repository, ""), (candidate.repository, candidate.label)}
+        )
         return replace(found, backups=tuple(usable))
 
 
@@ -124,11 +128,11 @@ class ArchivedWal:
 
     @property
     def end(self) -> int:
-        """The LSN up to which the run has been listed."""
+        """The LSN at which the contiguous segments that were listed so far end."""
         return self.files[-1].end if self.files else self.first * self.found.segment_bytes
 
     async def get(self, number: int) -> ArchivedFile | None:
-        """Return the segment with this number, or ``None`` if the run ends before it."""
+        """Return the segment with this number, listing the archive as needed; ``None`` after a gap or the end."""
         while number >= (following := self.first + len(self.files)):
             is_whole = self.end == following * self.found.segment_bytes
             file = await self._find(following) if is_whole else None
@@ -150,7 +154,7 @@ class ArchivedWal:
         return None
 
     def find_gap(self) -> Segment | None:
-        """Return the segment at which the run has ended, if the archive has later WAL."""
+        """Return the first missing segment after those listed so far; ``None`` if the archive has no later WAL."""
         size = self.found.segment_bytes
         number = self.end // size
         return Segment(self.way.list_sources(number, size)[0][0], number) if number <= self.last else None
@@ -208,13 +212,13 @@ async def resolve_target(
 
     async def resolve() -> RecoveryPoint:
         sources = await open_sources(machine, paths.instance, paths.version, target, repositories)
-        found = scope.select(sources.found, target)
-        search = Search(machine, await _find_programs(machine, paths, found), sources, note, scope.reads_all)
-        if found != found.without_damaged() and not copy:
+        catalogue = scope.select(sources.found, target)
+        search = Search(machine, await _find_programs(machine, paths, catalogue), sources, note, scope.reads_all)
+        if catalogue != catalogue.without_damaged() and not copy:
             with suppress(InputError, DeploymentError):  # the search with all backups gives the reason
-                return await _resolve(search, found.without_damaged(), target, copy)
+                return await _resolve(search, catalogue.without_damaged(), target, copy)
         with _explaining_refusals(sources):
-            return await _resolve(search, found, target, copy)
+            return await _resolve(search, catalogue, target, copy)
 
     with require_archive(machine.name, paths.instance):
         return await outlast_outage(machine, paths.instance, resolve, note, repositories)
@@ -232,7 +236,11 @@ async def _find_programs(machine: Runner, paths: InstancePaths, found: Info) -> 
 
 
 async def _resolve(search: Search, found: Info, target: Target, copy: ControlData | None) -> RecoveryPoint:
-    """Return the recovery point on the newest lineage, or on an abandoned one for a time that a PITR has cut out."""
+    """Return the recovery point for ``target`` among the backups of the catalogue ``found``, or raise why none fits.
+
+    The newest timeline is searched first, then abandoned ones, for a time that a PITR has cut out. With ``copy``, the
+    pg_control of a stopped standby, the recovery continues that standby's data.
+    """
     timelines = await search.sources.read_timelines()
     newest, unused = max(timelines.own), ""
     if not target.timeline and newest > max(timelines.choice.chosen, 1):
@@ -243,22 +251,22 @@ async def _resolve(search: Search, found: Info, target: Target, copy: ControlDat
     refusals: list[TuchankaError] = []
     timeline: int | None = target.timeline or newest
     while timeline:
-        way = await search.sources.read_way(timeline, timelines)
-        timeline = way.find_abandoned(timelines.own) if target.at and not target.timeline else None
-        if way.timeline > 1 and not way.left and found.backups:
-            refusals.append(_explain_lost_history(search, way.timeline))
+        lineage = await search.sources.read_way(timeline, timelines)
+        timeline = lineage.find_abandoned(timelines.own) if target.at and not target.timeline else None
+        if lineage.timeline > 1 and not lineage.left and found.backups:
+            refusals.append(_explain_lost_history(search, lineage.timeline))
             if target.at and not target.timeline:  # a later commit proves that the target is on an earlier timeline
-                timeline = max((own for own in timelines.own if own < way.timeline), default=None)
+                timeline = max((number for number in timelines.own if number < lineage.timeline), default=None)
             continue
         try:
-            backup, wal, reading = await _search_lineage(search, found, way, target)
+            backup, wal, reading = await _search_lineage(search, found, lineage, target)
         except InputError as refusal:
             refusals.append(refusal)
             continue
         stop = max(lsn(backup.stop), reading.kept.begin if reading.kept else 0)
-        if not way.is_set_back_between(stop, reading.discarded.begin if reading.discarded else UNLIMITED):
+        if not lineage.is_set_back_between(stop, reading.discarded.begin if reading.discarded else UNLIMITED):
             timeline = None
-        if shortfall := _find_shortfall(wal, backup, reading, target, is_newest=way.timeline == newest):
+        if shortfall := _find_shortfall(wal, backup, reading, target, is_newest=lineage.timeline == newest):
             refusals.append(shortfall)
         elif not timeline:
             point = _make_point(wal, backup, reading, target, timelines.highest)
@@ -280,19 +288,22 @@ async def _find_last_written(search: Search, timelines: Timelines) -> tuple[int,
 
     The newest timeline is foreign if another timeline went on committing after it.
     """
-    sources, found = search.sources, search.sources.found
+    sources, catalogue = search.sources, search.sources.found
     newest = await sources.read_way(max(timelines.own), timelines)
     rivals = []
     for timeline in sorted(timelines.own, reverse=True)[1:]:
         if timeline < max(timelines.choice.chosen, max(newest.left, default=newest.timeline)):
             break
-        if await sources.find_last_number(timeline) >= lsn(newest.left.get(timeline, "0/0")) // found.segment_bytes:
+        if (
+            await sources.find_last_number(timeline)
+            >= lsn(newest.left.get(timeline, "0/0")) // catalogue.segment_bytes
+        ):
             rivals.append(await sources.read_way(timeline, timelines))
     last_commits, last_used = {}, timelines.arrived + 1  # a file's time is known to the second
-    for way in (way for way in (newest, *rivals) if rivals and way.last(found)):
-        backup, _, reading = await _search_lineage(search, found, way, LATEST)
-        last_commits[way.timeline] = reading.kept.timestamp if reading.kept else backup.begun
-        if way is newest and reading.kept and reading.kept.begin >= max(map(lsn, way.left.values())):
+    for lineage in (lineage for lineage in (newest, *rivals) if rivals and lineage.last(catalogue)):
+        backup, _, reading = await _search_lineage(search, catalogue, lineage, LATEST)
+        last_commits[lineage.timeline] = reading.kept.timestamp if reading.kept else backup.begun
+        if lineage is newest and reading.kept and reading.kept.begin >= max(map(lsn, lineage.left.values())):
             last_used = reading.kept.timestamp
     rival = max(last_commits, key=last_commits.__getitem__, default=newest.timeline)
     if rival == newest.timeline:
@@ -305,7 +316,10 @@ async def _find_last_written(search: Search, timelines: Timelines) -> tuple[int,
 async def _search_lineage(
     search: Search, found: Info, way: Lineage, target: Target
 ) -> tuple[Backup, ArchivedWal, Reading]:
-    """Return the backup, its WAL, and the commits around the target; read further back until one is wanted."""
+    """Return the backup to start from, its WAL, and the commits around the target, on the timeline ancestry ``way``.
+
+    ``found`` is the archive's catalogue. The search goes further back until it finds a commit before the target.
+    """
     size, backup = found.segment_bytes, check_target(target, found, time.time(), search.sources.instance, way)
     last, hole = await search.sources.find_end(way.timeline, is_target=target.kind == "latest")
     # A new timeline has no file yet, and its first segment was not complete on the earlier timeline.
@@ -333,7 +347,11 @@ async def _find_first_to_read(wal: ArchivedWal, target: Target) -> int:
 
 
 async def _read(wal: ArchivedWal, start: int, target: Target, note: Note) -> Reading:
-    """Read from a segment on, in batches, until a commit is later than the target or no more WAL can be read."""
+    """Read the archived WAL from segment number ``start`` until a commit is after the target, or the WAL ends.
+
+    Return the last commit to keep, the first to discard, and the LSN reached. Unreadable WAL before the target raises
+    ``Unavailable``.
+    """
     size, unread, count = wal.found.segment_bytes, start, 2
     reading = Reading(end=start * size)
     while not (reading.discarded or reading.failure) and await wal.get(unread):
@@ -424,7 +442,10 @@ def _continue_copy(point: RecoveryPoint, wal: ArchivedWal, copy: ControlData) ->
 
 
 def _make_point(wal: ArchivedWal, backup: Backup, reading: Reading, target: Target, newest: int) -> RecoveryPoint:
-    """Return the recovery point: the backup, and its segments up to the last wanted commit."""
+    """Return the recovery point: the backup, and the segments up to the last commit that ``reading`` keeps.
+
+    ``newest`` is the highest timeline in the archive.
+    """
     size = wal.found.segment_bytes
     last = max((lsn(backup.stop) - 1) // size, reading.kept.find_last_segment(size) if reading.kept else 0)
     segments = tuple(file.segment for file in wal.files[: last + 1 - wal.first])

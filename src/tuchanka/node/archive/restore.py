@@ -96,14 +96,14 @@ async def has_unarchived_wal(machine: Runner, paths: InstancePaths, recovered: R
 
     Without that WAL, no earlier backup leads to the copy's later commits. A checkpoint removes the oldest segments.
     """
-    way, size = recovered.way, recovered.point.segment_bytes
-    first = Segment(way.timeline, max(map(lsn, way.left.values())) // size)
-    found = await machine.run(["sh", "-ec", IS_REMOVED, paths.data, segment_name(first, size)], user="postgres")
-    return found.stdout.strip() != "removed"
+    lineage, size = recovered.way, recovered.point.segment_bytes
+    first = Segment(lineage.timeline, max(map(lsn, lineage.left.values())) // size)
+    result = await machine.run(["sh", "-ec", IS_REMOVED, paths.data, segment_name(first, size)], user="postgres")
+    return result.stdout.strip() != "removed"
 
 
 async def check_unarchived_wal(machine: Runner, paths: InstancePaths, recovered: Recovered) -> None:
-    """Raise ``DeploymentError`` unless ``has_unarchived_wal`` holds for the stopped copy."""
+    """Raise ``DeploymentError`` if the recovered copy has removed WAL of its new timeline before archiving it."""
     if not await has_unarchived_wal(machine, paths, recovered):
         what = f"the recovered copy in {paths.data} has removed WAL that was never archived"
         hint = "repeat the command to recover a new copy"
@@ -218,7 +218,10 @@ class Recovery:
 
     @contextlib.asynccontextmanager
     async def resumable(self) -> AsyncIterator[None]:
-        """Let the next call continue the replay if the block is interrupted, but not if it succeeds or fails."""
+        """Delete the marker of the restored backup when the block succeeds or fails, but not if it is interrupted.
+
+        After an interruption, the next call can then continue the WAL replay.
+        """
         try:
             yield
         except (DeploymentError, CommandFailed, DeadlineExceeded):
@@ -282,7 +285,7 @@ async def has_old_data(machine: Runner, paths: InstancePaths) -> bool:
 
 
 async def locate_copy(machine: Runner, paths: InstancePaths) -> InstancePaths:
-    """Return the paths of the data that the node has after ``put_old_data_back``, to inspect that data."""
+    """Mount the disks, and return the paths of the data to inspect: the old data if a recovery has set it aside."""
     await storage.run_as_root(machine, "mount", paths.storage)
     return replace(paths, found={**paths.found, "data": paths.old}) if await has_old_data(machine, paths) else paths
 
@@ -313,7 +316,10 @@ async def stop_recovery(machine: Runner, paths: InstancePaths) -> None:
 async def _recover(
     machine: Runner, paths: InstancePaths, port: int, point: RecoveryPoint, note: Note, *, is_foreign: bool
 ) -> Recovered:
-    """Restore the backup unless that was done, replay the WAL to the point, verify that, and stop the server."""
+    """Restore the backup unless that was done, replay the WAL to the point, verify that, and stop the server.
+
+    Data that ``is_foreign`` comes from another deployment, and gets its subscriptions disabled.
+    """
     options = list_options(point)
     if not await resume_restore(machine, paths, options, note):
         await stop_recovery(machine, paths)

@@ -49,39 +49,47 @@ class Sources:
         return tuple(sorted(repositories, key=lambda repository: repository.name != preferred))
 
     async def read_timelines(self) -> Timelines:
-        """Return the timelines that any repository knows, with the latest choice."""
-        each = await together(*(read_timelines(client, self.instance, found) for client, found in self.parts))
+        """Return the timelines that any repository knows, with the latest record of which one recoveries follow."""
+        each = await together(*(read_timelines(client, self.instance, catalogue) for client, catalogue in self.parts))
         newest = max(each, key=lambda known: known.highest, default=Timelines(frozenset({1}), 1))
         choice = max((known.choice for known in (newest, *each)), key=lambda made: (made.chosen, len(made.foreign)))
         return replace(newest, choice=choice, histories=newest.histories.union(*(known.histories for known in each)))
 
     async def read_way(self, timeline: int, timelines: Timelines) -> Lineage:
-        """Return a timeline's lineage, which has no parents if no repository has a whole history."""
-        for client, found in self.parts:
-            if (way := await contents.read_way(client, self.instance, found, timeline, timelines.histories)).left:
-                return way
+        """Return a timeline with its ancestors; it has none if no repository has its whole history file."""
+        for client, catalogue in self.parts:
+            if (
+                lineage := await contents.read_way(client, self.instance, catalogue, timeline, timelines.histories)
+            ).left:
+                return lineage
         return Lineage(timeline)
 
     async def find_last_number(self, timeline: int) -> int:
         """Return the number of a timeline's last archived segment, or -1."""
-        ends = (contents.find_last_segment(client, self.instance, found, timeline) for client, found in self.parts)
+        ends = (
+            contents.find_last_segment(client, self.instance, catalogue, timeline) for client, catalogue in self.parts
+        )
         return max((end.number for end in await together(*ends) if end), default=-1)
 
     async def find_end(self, timeline: int, *, is_target: bool) -> tuple[Segment | None, str]:
-        """Return the furthest result of ``tail.find_end``."""
+        """Return a timeline's last usable segment in any repository, and the name of a missing one after it, or "".
+
+        ``is_target``: the recovery goes to the end of the archive, so segments that are still being pushed aren't
+        awaited.
+        """
         find = partial(tail.find_end, timeline=timeline, is_target=is_target)
-        ends = await together(*(find(client, self.instance, found) for client, found in self.parts))
+        ends = await together(*(find(client, self.instance, catalogue) for client, catalogue in self.parts))
         return max(ends, key=lambda end: end[0].number if end[0] else -1)
 
     async def list_segments(self, folder: str) -> dict[Segment, list[StoredSegment]]:
         """Return the copies of each segment in a directory of the WAL."""
         copies: dict[Segment, list[StoredSegment]] = {}
-        for client, found in self.parts:
+        for client, catalogue in self.parts:
             files = await contents.list_wal_files(
-                client, self.instance, found.archive_id, folder, found.segment_bytes
+                client, self.instance, catalogue.archive_id, folder, catalogue.segment_bytes
             )
             for segment, entry in files.items():
-                command = pgbackrest.segment_command(self.instance, found.archive_id, entry["name"])
+                command = pgbackrest.segment_command(self.instance, catalogue.archive_id, entry["name"])
                 stored = StoredSegment(entry["name"], entry.get("time", 0), get_repository(client).redirect(command))
                 copies.setdefault(segment, []).append(stored)
         return copies
@@ -95,41 +103,48 @@ def choose_version(stored: Mapping[Repository, Info], target: Target, instance: 
     Raises:
         InputError: the backup is unknown, or the ``running`` version has no backup.
     """
-    versions = [version for found in stored.values() for version in (*found.former, found)]
-    backups = sorted(((own, found) for found in versions for own in found.backups), key=lambda pair: pair[0].ended)
+    versions = [version for catalogue in stored.values() for version in (*catalogue.former, catalogue)]
+    backups = sorted(
+        ((entry, catalogue) for catalogue in versions for entry in catalogue.backups), key=lambda pair: pair[0].ended
+    )
     if not backups:
         return versions[-1]
     if target.backup:
-        if named := [found for backup, found in backups if backup.label == target.backup]:
+        if named := [catalogue for backup, catalogue in backups if backup.label == target.backup]:
             return named[0]
         hint = f"run 'tuchanka archive status {instance} --backups' to list the backups"
         raise InputError(f"{instance} has no backup {target.backup!r}", hint=hint, code="no-backup")
     if target.at:
-        before = [found for backup, found in backups if backup.ended + 1 <= target.at.timestamp()]
+        before = [catalogue for backup, catalogue in backups if backup.ended + 1 <= target.at.timestamp()]
         return before[-1] if before else backups[0][1]
-    newest, found = backups[-1]
-    if found not in stored.values() or found.version != str(running):
+    newest, catalogue = backups[-1]
+    if catalogue not in stored.values() or catalogue.version != str(running):
         what = f"{instance} runs PostgreSQL {running}, but its newest backup is of "
-        what += "before an upgrade" if found.version == str(running) else f"PostgreSQL {found.version}"
+        what += "before an upgrade" if catalogue.version == str(running) else f"PostgreSQL {catalogue.version}"
         hint = f"check the topology's version, take a backup, or pass '--aside' with '--backup {newest.label}'"
         raise InputError(what, hint=hint, code="no-backup")
-    return found
+    return catalogue
 
 
 async def open_sources(
     machine: Runner, instance: str, running: int, target: Target, repositories: Sequence[Repository]
 ) -> Sources:
-    """Read these repositories, or the machine's own; at least one has to answer. See ``choose_version``."""
+    """Return the merged catalogues of the repositories (default: the machine's), for the target's major version.
+
+    ``running`` is the instance's present major version. At least one repository has to answer.
+    """
     stored, problems = await try_each(machine, partial(read_marked_info, instance=instance), repositories)
     chosen = choose_version(stored, target, instance, running)
     parts = [
         (use_repository(machine, repository), version)
-        for repository, found in stored.items()
-        for version in (*found.former, found)
+        for repository, catalogue in stored.items()
+        for version in (*catalogue.former, catalogue)
         if version.archive_id and (version.version, version.identifier) == (chosen.version, chosen.identifier)
     ]
-    backups = tuple(sorted((own for _, found in parts[::-1] for own in found.backups), key=lambda own: own.ended))
-    merged = tuple((client, replace(found, backups=backups)) for client, found in parts)
+    backups = tuple(
+        sorted((own for _, catalogue in parts[::-1] for own in catalogue.backups), key=lambda own: own.ended)
+    )
+    merged = tuple((client, replace(catalogue, backups=backups)) for client, catalogue in parts)
     return Sources(
         instance, replace(chosen, backups=backups), merged, tuple(problems), chosen.version != str(running)
     )

@@ -87,12 +87,12 @@ async def archive_status(
 ) -> ArchiveStatus:
     """Return the status, even of an unavailable archive. ``whole`` looks for gaps since the first backup."""
     log = await read_written_wal(machine, port)
-    found, problem = NOTHING, ""
+    catalogue, problem = NOTHING, ""
     missing: tuple[Gap, ...] = ()
-    way = log.way
+    lineage = log.way
     try:
-        found = await read_marked_info(machine, instance)
-        served = replace(found, backups=tuple(filter(way.has, found.backups)))
+        catalogue = await read_marked_info(machine, instance)
+        served = replace(catalogue, backups=tuple(filter(lineage.has, catalogue.backups)))
         missing = await _find_gaps(machine, instance, served, log, whole=whole)
     except Unavailable as error:
         problem = str(error)
@@ -104,19 +104,19 @@ async def archive_status(
         waiting=len(log.waiting),
         waiting_bytes=len(log.waiting) * log.segment_bytes,
         failing=log.failing,
-        backups=found.backups,
+        backups=catalogue.backups,
         gaps=missing,
         problem=problem,
-        timeline=way.timeline,
-        given_up=tuple(backup.label for backup in found.backups if not way.has(backup)),
-        window=since_set_back(found, way),
+        timeline=lineage.timeline,
+        given_up=tuple(backup.label for backup in catalogue.backups if not lineage.has(backup)),
+        window=since_set_back(catalogue, lineage),
         repository=get_repository(machine).name,
-        earlier=found.pre_upgrade_backups,
+        earlier=catalogue.pre_upgrade_backups,
     )
 
 
 async def _find_gaps(machine: Runner, instance: str, found: Info, log: WrittenLog, *, whole: bool) -> tuple[Gap, ...]:
-    """Return the missing ranges of WAL since the last backup, or with ``whole`` since the first backup."""
+    """Return the WAL ranges missing since the last backup in the catalogue ``found``; ``whole``: since the first."""
     size = log.segment_bytes
     if not found.backups:
         return ()

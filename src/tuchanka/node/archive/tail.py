@@ -22,7 +22,7 @@ ARRIVAL_S = 30.0
 
 
 def find_open_hole(arrivals: Mapping[Segment, float], processes: int, floor: int) -> Segment | None:
-    """Return the file before the first hole that pushes under way can explain. Pure.
+    """Return the segment before the first missing one that parallel pushes may still deliver, or ``None``. Pure.
 
     ``arrivals`` maps the files of a timeline to the times when they came, in seconds. A hole that is older, or wider
     than the number of ``processes``, is a gap. Holes before the file number ``floor``, where a backup ends, are
@@ -39,7 +39,9 @@ def find_open_hole(arrivals: Mapping[Segment, float], processes: int, floor: int
 async def find_end(
     machine: Runner, instance: str, found: Info, timeline: int, *, is_target: bool
 ) -> tuple[Segment | None, str]:
-    """Return the last WAL file of a timeline that a restore can count on, and the name of an open hole after it.
+    """Return a timeline's last segment that a restore can count on, and the name of an open hole after it, or "".
+
+    An open hole is a missing segment that parallel pushes have overtaken. ``found`` is the archive's catalogue.
 
     If the end of the archive ``is_target`` of the restore, the archive ends at an open hole, unless more files have
     passed the hole than are pushed at once: in a copy of the archive, the files' times make any gap look recent.
@@ -73,7 +75,7 @@ async def find_end(
 
 
 async def _list_arrivals(machine: Runner, instance: str, found: Info, timeline: int) -> dict[Segment, float]:
-    """Return the last files of a timeline, each with the time when it came."""
+    """Return segment → time of archiving, for the last directories of a timeline's WAL."""
     folders = await list_wal_folders(machine, instance, found, timeline)
     arrivals = {}
     for folder in folders[-AHEAD_FOLDERS:]:

@@ -36,6 +36,7 @@ class Choice:
     foreign: frozenset[int] = frozenset()
 
     def __str__(self) -> str:
+        """Return the archive's record of the timeline that recoveries follow, and of the timelines they ignore."""
         return f"chosen {self.chosen}\n" + "".join(f"foreign {timeline}\n" for timeline in sorted(self.foreign))
 
 
@@ -43,7 +44,10 @@ NO_CHOICE = Choice()
 
 
 def parse_choice(text: str) -> Choice:
-    """Read ``str(choice)``. A damaged record counts as missing, and the primary writes it again. Pure."""
+    """Parse the archive's record of the timeline that recoveries follow. Pure.
+
+    A damaged record counts as missing, and the primary writes it again.
+    """
     if not re.fullmatch(r"chosen \d+\n(foreign \d+\n)*", text):
         return NO_CHOICE
     chosen, *foreign = map(int, text.split()[1::2])
@@ -64,11 +68,14 @@ class Timelines:
 
     @property
     def own(self) -> frozenset[int]:
-        """The timelines that may have been the cluster's."""
+        """The archived timelines, without those recorded as foreign: written by no primary of this cluster."""
         return (self.histories | {self.highest}) - self.choice.foreign
 
     def choose(self, way: Lineage) -> Choice:
-        """Return the record for a server that has the permit. A former primary cannot disown its successor."""
+        """Return the record of which timeline recoveries follow, once a promoted copy with the ancestry ``way`` runs.
+
+        Higher timelines become foreign. A former primary, below the chosen timeline, can't change the record.
+        """
         if way.timeline < self.choice.chosen or self.highest == way.timeline == 1:
             return self.choice
         later = {timeline for timeline in self.own if timeline > way.timeline}
@@ -89,7 +96,7 @@ async def read_timelines(machine: Runner, instance: str, found: Info) -> Timelin
 
 
 async def read_chosen_way(machine: Runner, instance: str, found: Info) -> Lineage:
-    """Return the lineage of the cluster's newest timeline in the archive."""
+    """Return the cluster's newest archived timeline with its ancestors; ``found`` is the archive's catalogue."""
     timelines = await read_timelines(machine, instance, found)
     return await read_way(machine, instance, found, max(timelines.own), timelines.histories)
 
@@ -101,7 +108,10 @@ async def list_histories(machine: Runner, data: str) -> list[int]:
 
 
 async def record_timeline(machine: Runner, instance: str, found: Info, data: str, way: Lineage) -> Choice:
-    """Push the missing histories of data that has the permit, and record its timeline as chosen; return the record.
+    """Push the missing history files of a promoted copy, and record that recoveries follow its timeline.
+
+    ``data`` is its directory, ``way`` its timeline ancestry, and ``found`` the catalogue. Return the archive's
+    record.
 
     Raises:
         DeploymentError: the archive refuses a history.
@@ -118,10 +128,13 @@ async def record_timeline(machine: Runner, instance: str, found: Info, data: str
 
 
 async def publish_timeline(machine: Runner, instance: str, data: str, way: Lineage) -> None:
-    """Check the permit and the histories, and call ``record_timeline``; every failure raises ``DeploymentError``."""
+    """Archive the history files of the data directory, and record that recoveries follow its ancestry ``way``.
+
+    Raise ``DeploymentError`` if the copy was not promoted, an archived history contradicts it, or the archive fails.
+    """
     await refuse_without_permit(machine, instance, data)
-    found = await must_answer(machine, machine.name, instance)
+    catalogue = await must_answer(machine, machine.name, instance)
     with require_archive(machine.name, instance):
-        if found.archive_id:
-            raise_obstacle(machine.name, await explain_reused_timeline(machine, instance, found, way))
-            await record_timeline(machine, instance, found, data, way)
+        if catalogue.archive_id:
+            raise_obstacle(machine.name, await explain_reused_timeline(machine, instance, catalogue, way))
+            await record_timeline(machine, instance, catalogue, data, way)

@@ -48,18 +48,18 @@ class Damage:
 async def verify_files(machine: Runner, instance: str, data: str) -> Damage:
     """Verify a repository, and record and repair its damage; raise ``DeploymentError`` if it is unreadable."""
     with require_archive(machine.name, instance):
-        found = await read_marked_info(machine, instance)
-    if not found.exists:
+        catalogue = await read_marked_info(machine, instance)
+    if not catalogue.exists:
         return Damage()
     damage = await find_damage(machine, instance)
-    if damage.lines and _list_labels(await must_answer(machine, machine.name, instance)) != _list_labels(found):
+    if damage.lines and _list_labels(await must_answer(machine, machine.name, instance)) != _list_labels(catalogue):
         damage = await find_damage(machine, instance)  # files came or expired meanwhile
     try:
-        for name in (damage.names ^ found.damaged) - damage.unread if damage.names or not damage.lines else ():
+        for name in (damage.names ^ catalogue.damaged) - damage.unread if damage.names or not damage.lines else ():
             await record_damage(machine, instance, name, "its verification has failed" * (name in damage.names))
         repaired = (
-            *await repair_twins(machine, instance, found),
-            *await _repair_histories(machine, instance, found, data),
+            *await repair_twins(machine, instance, catalogue),
+            *await _repair_histories(machine, instance, catalogue, data),
         )
     except (Unavailable, DeploymentError) as error:
         return replace(damage, lines=(*damage.lines, f"damage can't be recorded or repaired: {error}"))
@@ -97,7 +97,10 @@ async def find_damage(machine: Runner, instance: str, label: str = "") -> Damage
 
 
 def read_report(report: str, log: str, labels: Collection[str]) -> Damage:
-    """Read the output of ``verify`` for the backups in the catalogue; the report omits a deleted backup. Pure."""
+    """Return the damaged and the unread backups and segments, from the output of ``pgbackrest verify``. Pure.
+
+    ``labels`` are the backups in the catalogue; the ``report`` omits one whose files were deleted.
+    """
     results = {label: (status, counts) for label, status, counts in BACKUP_RESULT.findall(report)}
     entries = LOG_ENTRY.findall(log)
     proofs = [entry for entry in entries if is_damage(entry)]
@@ -117,7 +120,10 @@ def read_report(report: str, log: str, labels: Collection[str]) -> Damage:
 
 
 def _is_backup_damaged(label: str, counts: str, proofs: Collection[str]) -> bool:
-    """Say whether an invalid backup is damaged and not just unread, by its ``counts`` and the logged ``proofs``."""
+    """Say whether a backup that ``pgbackrest verify`` calls invalid is corrupt, and not merely unreadable now.
+
+    ``counts`` is its line of the report, and ``proofs`` are the log entries about corrupt or missing files.
+    """
     if "files checked: 0," in counts:  # the log does not name a corrupt manifest
         return any(READ_ERROR not in proof for proof in proofs)
     if "missing: 0, checksum invalid: 0, size invalid: 0," in counts:
@@ -127,7 +133,7 @@ def _is_backup_damaged(label: str, counts: str, proofs: Collection[str]) -> bool
 
 
 async def repair_twins(machine: Runner, instance: str, found: Info) -> list[str]:
-    """Repair info files and manifests from their second copies, or pgBackRest may drop backups; return them."""
+    """Repair info files and manifests from their ``.copy`` twins, or pgBackRest may drop backups; return them."""
     files = [f"{kind}/{instance}/{kind}.info" for kind in ("archive", "backup")]
     files += (f"backup/{instance}/{label}/backup.manifest" for label in sorted(_list_labels(found)))
     argv = ["sh", "-c", REPAIR, "repair", instance, *files]
@@ -142,10 +148,10 @@ async def _repair_histories(machine: Runner, instance: str, found: Info, data: s
     names = []
     for timeline in await list_histories(machine, data) if found.archive_id else ():
         path = f"{data}/pg_wal/{timeline:08X}.history"
-        way = read_lineage(timeline, (await machine.run(["cat", path], user="postgres")).stdout)
-        if not way.left or (await read_way(machine, instance, found, timeline, [timeline])).left:
+        lineage = read_lineage(timeline, (await machine.run(["cat", path], user="postgres")).stdout)
+        if not lineage.left or (await read_way(machine, instance, found, timeline, [timeline])).left:
             continue
-        if await find_reused_timeline(machine, instance, found, way):
+        if await find_reused_timeline(machine, instance, found, lineage):
             continue
         await refuse_without_permit(machine, instance, data)
         await push_file(machine, instance, path)
