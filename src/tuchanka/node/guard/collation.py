@@ -16,17 +16,21 @@ OLDEST_VERSION = 15
 
 
 def has_versions(data: str) -> bool:
-    """Say whether the server of this data directory can answer ``VERSIONS``."""
+    """Say whether the data directory's PostgreSQL version records collation versions in pg_database."""
     return int(_read_text(f"{data}/PG_VERSION") or 0) >= OLDEST_VERSION
 
 
 def is_marked(data: str) -> bool:
-    """Say whether this copy may not be promoted."""
+    """Say whether a data directory is barred from promotion, as its collation versions aren't the primary's."""
     return Path(data + OTHER_COLLATION).exists()
 
 
 def update_mark(data: str, versions: str, primary_versions: str | None) -> None:
-    """Set or remove the mark. ``primary_versions`` is ``None`` without a primary, and then no mark is set."""
+    """Create or remove the file that bars a standby from promotion because its glibc or ICU sorts differently.
+
+    ``versions`` are those of its libraries that differ from pg_database; none, the primary's, or accepted ones remove
+    the file. ``primary_versions`` is ``None`` without a primary, and then no file is created.
+    """
     mark = Path(data + OTHER_COLLATION)
     if versions in {"", primary_versions, _read_text(data + ACCEPTED_COLLATION)}:
         mark.unlink(missing_ok=True)

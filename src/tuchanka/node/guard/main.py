@@ -49,7 +49,7 @@ class Guard:
         """Whether etcd is known to say that this primary has the recorded collation versions."""
 
     def watch(self) -> NoReturn:
-        """Look at the node until the unit is stopped."""
+        """Check the local server in an endless loop, more often while its primary role is being handed over."""
         while True:
             try:
                 is_handing_over = self._look()
@@ -59,7 +59,11 @@ class Guard:
             time.sleep(HANDOVER_EVERY_S if is_handing_over else EVERY_S)
 
     def _look(self) -> bool:
-        """Do what the node's state requires, and say whether a handover is under way."""
+        """Check the local server once, and say whether a handover of the primary role is under way.
+
+        This tells etcd whether a standby is fit to take over, stops a primary whose disk or node has a fault, and
+        updates the right to archive and the collation check. Without a server, a leftover VIP is removed.
+        """
         data, row = self._settings.data, self._ask(ROLE)
         postmaster = node.find_postmaster(int(row[1]), data) if row else None
         if row is None or postmaster is None:
@@ -98,10 +102,11 @@ class Guard:
             self._say(f"the mark of another collation version cannot be changed: {error}")
 
     def _read_primary_versions(self) -> str:
+        """Return the collation versions that the primary has published in etcd, or ""."""
         return self._etcd.read_keys(self._settings.fit_keys).get(COLLATION_KEY, "")
 
     def _update_permit(self, *, is_standby: bool) -> bool:
-        """Let only the leader write the archive, and say whether that is settled for this session and role."""
+        """Allow the leader's data to write to the archive, or forbid a standby's; false if that must be retried."""
         settings = self._settings
         if not is_standby and self._etcd.read_keys(settings.keys).get("leader") != settings.node:
             return False
@@ -113,7 +118,11 @@ class Guard:
         return True
 
     def _hand_over(self, trouble: str, postmaster: int) -> bool:
-        """Stop the primary if the trouble has lasted ``retry_timeout`` and a standby would take over."""
+        """Stop Patroni and the primary if its fault has lasted ``retry_timeout`` and a standby would take over.
+
+        ``trouble`` describes the fault, and ``postmaster`` is the server's PID. Return whether they were told to
+        stop.
+        """
         settings, keys = self._settings, self._etcd.read_keys(self._settings.keys)
         config, sync = (json.loads(keys.get(name) or "{}") for name in ("config", "sync"))
         is_lasting = time.monotonic() - self._well_at >= float(config.get("retry_timeout", 10))
@@ -137,6 +146,10 @@ class Guard:
         return True
 
     def _find_standbys(self, keys: dict[str, str]) -> list[Standby] | None:
+        """Return the streaming standbys among Patroni's etcd ``keys``, with lag, status and fitness to take over.
+
+        Return ``None`` if the primary does not report their lag.
+        """
         members = (key.removeprefix("members/") for key in keys if key.startswith("members/"))
         others = [name for name in members if name != self._settings.node]
         urls = {name: json.loads(keys[f"members/{name}"]).get("api_url", "") for name in others}
@@ -166,20 +179,23 @@ class Guard:
         return True
 
     def _ask(self, query: str) -> list[str] | None:
+        """Return the first row of a query on the local server; ``None`` if it does not answer."""
         return self._session.receive(ANSWER_S, abandon=True) if self._session.send(query) else None
 
     def _say(self, text: str) -> None:
+        """Write a line to stderr, unless it repeats the last one."""
         if text != self._said:
             sys.stderr.write(f"{text}\n")
         self._said = text
 
 
 def _name_trouble(trouble: str) -> str:
+    """Return the event kind for the description of a node's fault."""
     if "space" in trouble:
         return "disk-full"
     return "storage-failed" if "write" in trouble else "out-of-processes"
 
 
 def main() -> NoReturn:
-    """Run the program."""
+    """Run patroni-guard forever, with the settings in the JSON file that the argument names."""
     Guard(GuardSettings(**json.loads(Path(sys.argv[1]).read_text(encoding="utf-8")))).watch()

@@ -44,15 +44,18 @@ class Etcd:
 
     def read_keys(self, prefix: str) -> dict[str, str]:
         """Return the keys below a prefix that ends with a slash, without that prefix, and their values."""
-        found = self._call("kv/range", key=_encode(prefix), range_end=_encode(f"{prefix[:-1]}0")).get("kvs", ())
-        return {_decode(pair["key"]).removeprefix(prefix): _decode(pair.get("value", "")) for pair in found}
+        pairs = self._call("kv/range", key=_encode(prefix), range_end=_encode(f"{prefix[:-1]}0")).get("kvs", ())
+        return {_decode(pair["key"]).removeprefix(prefix): _decode(pair.get("value", "")) for pair in pairs}
 
     def write_key(self, key: str, value: str) -> None:
         """Store a key that does not expire."""
         self._call("kv/put", key=_encode(key), value=_encode(value))
 
     def announce(self, *, is_fit: bool) -> None:
-        """Keep this node's key among ``fit_keys``, or remove the key. A renewed lease does not grow the store."""
+        """Create, renew or remove the leased etcd key that says this node's standby is fit to take over.
+
+        A renewed lease does not grow the store.
+        """
         if not is_fit:
             lease, self._lease = self._lease, ""
             if lease:
@@ -63,6 +66,7 @@ class Etcd:
             self._lease = lease
 
     def _call(self, method: str, **fields: str) -> dict[str, Any]:
+        """Return etcd's answer to a v3 JSON request, trying each member in turn; or raise ``EtcdUnreachable``."""
         why = ""
         for _ in range(len(self._members) + 1):
             try:
@@ -81,7 +85,7 @@ class Etcd:
 
 
 def _connect(settings: GuardSettings, place: str) -> HTTPSConnection:
-    """Read the certificates for each connection, because ``apply`` renews them."""
+    """Return an HTTPS connection to ``place`` (host:port); certificates are read anew, as ``apply`` renews them."""
     context = ssl.create_default_context(cafile=settings.authority)
     context.load_cert_chain(settings.certificate, settings.key)
     return HTTPSConnection(place, timeout=ANSWER_S, context=context)

@@ -51,7 +51,10 @@ BEGINS_TO_COPY = "need to copy"
 
 
 def add_noted_hole(copy: CopySeen, note: str) -> CopySeen:
-    """Return the copy with the hole at which its crash recovery has ended, unless it has served since. Pure."""
+    """Return the copy's facts with the invalid WAL record at which its crash recovery has ended. Pure.
+
+    ``note`` is "TIMELINE LSN LATER_LSN", as written before that recovery. It is ignored if the copy has served since.
+    """
     if copy.data is None or len(words := note.split()) != NOTE_WORDS:
         return copy
     timeline, end, later = map(int, words)
@@ -105,6 +108,7 @@ class Rebuild:
         return False
 
     async def _save_discarded_wal(self, copy: CopySeen, primary: PrimarySeen) -> None:
+        """Copy the WAL that the primary lacks to a directory of its own, before the rewind discards it."""
         if (data := copy.data) is None:
             raise DeploymentError(f"{self.data} has no readable pg_control", hint="move it away to get a new copy")
         begin = primary.history.get(data.timeline, ALL_WAL)
@@ -113,11 +117,15 @@ class Rebuild:
         await save_wal(self.machine, self.paths, wal)
 
     async def _record_step(self, step: str) -> None:
+        """Log a step of the rebuild to the journal, as a ``restore`` event."""
         line = f"{self.paths.instance}: {step} [event: restore]"
         await self.machine.run(["logger", "--tag=restore", "--", line], check=False)
 
     async def _rewind_and_check(self, arguments: list[str], copy: CopySeen, primary: PrimarySeen) -> None:
-        """Raise ``Rejection`` if the copy is damaged, and ``TuchankaError`` if the rewind fails otherwise."""
+        """Run pg_rewind with these arguments, and verify that no diverged page remains.
+
+        Raise ``Rejection`` if the copy is damaged, and ``TuchankaError`` if the rewind fails otherwise.
+        """
         copy = await copy_facts.scan_back_to_fork(self.machine, self.paths, copy, primary)
         copy = add_noted_hole(copy, self.hole_note.read_text(encoding="utf-8") if self.hole_note.exists() else "")
         timelines = {**copy.history, copy.data.timeline: ""} if copy.data else {}
@@ -170,15 +178,18 @@ class Rebuild:
         return target.exists()
 
     def _remove_future_files(self) -> None:
+        """Remove the pg_twophase files of transactions that were prepared after the start of the copy's replay."""
         fetch = make_fetch_command(self.paths.instance)
         prepared.remove_future_files(self.paths.programs, self.paths.data, READER, fetch)
 
     def _forget_pages(self) -> None:
+        """Durably delete the list of diverged pages, whose presence marks a rewind as unfinished."""
         if self.page_list.exists():
             self.page_list.unlink()
             subprocess.check_call(["sync", self.data.parent])
 
     async def _handle(self, verb: data_files.Verb) -> None:
+        """Run an action of data_files.sh, such as "delete" or "put-aside", on the data directory."""
         command = data_files.as_command(self.paths, verb)
         await run_long(self.machine, command.argv, stdin=command.stdin.encode(), what=verb)
 
@@ -207,7 +218,11 @@ class Rebuild:
         return is_unfinished
 
     async def prepare_start(self, settings: str) -> None:
-        """Delete a half rewound copy, or note a hole. Without that note, the pages are still checked."""
+        """Before Patroni starts, delete a half rewound copy, or raise ``DeploymentError`` if the copy is unsafe.
+
+        ``settings`` is the path of the guard's settings. An invalid record amid a crashed primary's WAL is noted for
+        a later rewind; if that fails, the rewind still checks the pages.
+        """
         if await self.discard_unfinished():
             return
         self._refuse_selective_restore()
@@ -219,7 +234,10 @@ class Rebuild:
             sys.stderr.write(f"warning: the end of the WAL was not checked: {error}\n")
 
     async def _note_hole(self) -> None:
-        """Patroni's crash recovery ends with a WAL switch, which erases the later records of the last segment."""
+        """If a crashed primary's WAL has valid records after an invalid one, write both LSNs to a file.
+
+        Patroni's crash recovery ends with a WAL switch, which erases the later records of the last segment.
+        """
         script = f"{runs(self.paths.data)} || {render_controldata(self.paths)}"
         control = (await self.machine.run(["sh", "-c", script], check=False)).stdout
         if not (control and (data := parse_controldata(control)).crashed):
@@ -230,7 +248,10 @@ class Rebuild:
             await self.machine.run(flush_command(str(self.hole_note), str(self.data.parent)))
 
     async def _refuse_run_by_hand(self, settings: str) -> None:
-        """Raise if a standby has run as a primary on the leader's timeline: Patroni would let it follow unchanged."""
+        """Raise if a standby has run as a primary on the leader's timeline: Patroni would let it follow unchanged.
+
+        ``settings`` is the path of the guard's settings, which say how to reach etcd.
+        """
         control = await self.machine.run(["sh", "-c", render_controldata(self.paths)], check=False)
         if control.status or not ((data := parse_controldata(control.stdout)).crashed or data.state == "shut down"):
             return
@@ -250,7 +271,7 @@ class Rebuild:
                 raise DeploymentError(f"the database in {file.parent} was not restored", hint=hint)
 
     async def finish_base_backup(self) -> None:
-        """Correct the new copy, and delete the data that it has replaced."""
+        """After pg_basebackup, remove too recent pg_twophase files, and delete the old data that was set aside."""
         self._remove_future_files()
         self.hole_note.unlink(missing_ok=True)
         if Path(self.paths.old, REJECTED).exists():
@@ -258,7 +279,10 @@ class Rebuild:
 
 
 def main() -> int:
-    """Run a verb of the module's description."""
+    """Run ``copy-check`` for Patroni, and return the exit status.
+
+    The verb ``rewind`` replaces pg_rewind, ``copied`` follows pg_basebackup, and ``start`` precedes Patroni's start.
+    """
     verb, node, instance, version, data, wal, *arguments = sys.argv[1:]
     rebuild = Rebuild(ThisMachine(node), InstancePaths(int(version), instance, found={"data": data, "wal": wal}))
     try:
