@@ -39,19 +39,19 @@ def said(text: str) -> list[tuple[str, str]]:
 
 
 def complaints(log: str) -> list[Complaint]:
-    """Return what was fatal since the server last started, or was told to stop; the newest last.
+    """Return the FATAL and PANIC messages in a server's log since its last start or shutdown request, in order.
 
     The line that is fatal often only says that something couldn't be loaded; the one before says what and where.
     """
     lines = [line for line in said(BEGINS_ANEW.split(log)[-1]) if not USUAL.search(line[1])]
-    found = []
-    for at, (level, words) in enumerate(lines):
+    fatal = []
+    for at, (level, message) in enumerate(lines):
         if level in {"FATAL", "PANIC"}:
             details = [more for kind, more in lines[at + 1 : at + 2] if kind == "DETAIL"]
-            if SAYS_LITTLE.search(words):
+            if SAYS_LITTLE.search(message):
                 details += [more for kind, more in lines[max(at - 2, 0) : at] if kind not in {"FATAL", "PANIC"}]
-            found.append(Complaint(level, words, tuple(details)))
-    return found
+            fatal.append(Complaint(level, message, tuple(details)))
+    return fatal
 
 
 def last_complaint(log: str) -> str:

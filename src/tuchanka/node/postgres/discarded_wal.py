@@ -85,7 +85,7 @@ class DiscardedWal:
 
     @property
     def description(self) -> str:
-        """What a step of a restore says."""
+        """The sentence by which a restore announces that it saves this WAL."""
         return f"save its WAL from {self.begin} on, which the primary does not have, in {self.directory}"
 
 
@@ -160,7 +160,9 @@ async def list_unsaved(machine: Runner, paths: InstancePaths, wal: DiscardedWal)
 
 
 async def save_wal(machine: Runner, paths: InstancePaths, wal: DiscardedWal) -> None:
-    """Copy the segments, one by one, so that no deadline depends on their number; the server is stopped.
+    """Copy a stopped server's segments with the WAL that a restore will discard to ``wal.directory``.
+
+    They are copied one by one, so that no deadline depends on their number. The oldest saved directories are deleted.
 
     Raises:
         WalVanished: another program has removed a segment meanwhile.
@@ -187,7 +189,7 @@ async def save_wal(machine: Runner, paths: InstancePaths, wal: DiscardedWal) -> 
 
 
 def drop_later_timelines_command(paths: InstancePaths) -> list[str]:
-    """Return the command that removes what pg_rewind has left of a timeline above the primary's.
+    """Return the command that deletes the WAL segments that pg_rewind has left of timelines above the primary's.
 
     With that timeline's first segment the copy would count as the most advanced in an election, and as diverged in
     the next restore.

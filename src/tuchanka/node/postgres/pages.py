@@ -102,12 +102,14 @@ def find_time_before(fork: Fork, written_at: list[tuple[int, float]], segment_by
 
 
 def _list_segments(data: Path, segment_bytes: int) -> list[tuple[int, float]]:
+    """Return the number and the modification time of each segment in pg_wal."""
     files = (data / "pg_wal").glob("[0-9A-F]" * 24)
     per_high = (1 << 32) // segment_bytes
     return [(int(file.name[8:16], 16) * per_high + int(file.name[16:], 16), file.stat().st_mtime) for file in files]
 
 
 def _list_databases(data: Path, layout: Layout) -> list[Path]:
+    """Return the directories with relation files: ``global``, and each database's in each tablespace."""
     return [data / "global", *data.glob("base/[0-9]*"), *data.glob(f"pg_tblspc/*/PG_*_{layout.catalog}/[0-9]*")]
 
 
@@ -141,7 +143,9 @@ class ScannedFile(NamedTuple):
 
 
 def scan_file(path: Path, page_bytes: int, fork: int, size: int, deadline: float = math.inf) -> ScannedFile:
-    """Return the pages below ``size`` with LSNs beyond ``fork``; after the deadline, stop at the last used page.
+    """Scan a relation file's first ``size`` bytes backwards, and return the pages with LSNs after ``fork``.
+
+    After the monotonic ``deadline``, the scan stops as soon as it has seen a used page.
 
     The reading bypasses the page cache, whose filling would take longer.
     """
@@ -197,7 +201,10 @@ def _start_scans(sizes: dict[Path, int], layout: Layout, fork: Fork, deadline: f
 
 
 def _survey(programs: str, data: Path, fork: Fork, seconds: float) -> tuple[Scans, list[Path]]:
-    """Return lazy scans of the changed files, which raise ``Rejection`` if WAL is lost, and the unlogged files."""
+    """Return lazy page scans of the files changed since the ``fork``, and the files of unlogged relations.
+
+    The scans are cut short after ``seconds``, and raise ``Rejection`` at a page whose LSN is beyond the WAL's end.
+    """
     layout = read_layout(programs, data)
     since = find_time_before(fork, _list_segments(data, layout.segment_bytes), layout.segment_bytes)
     changed, unlogged = list_relation_files(data, layout, since)
@@ -207,20 +214,21 @@ def _survey(programs: str, data: Path, fork: Fork, seconds: float) -> tuple[Scan
         with _start_scans(sizes, layout, fork, time.monotonic() + seconds) as scans:
             for path, scanned in scans:
                 if fork.wal_end and scanned.highest > fork.wal_end:
-                    found = f"a page of {path.relative_to(data)} has the LSN {format_lsn(scanned.highest)}"
-                    raise Rejection(WAL_LOST, f"WAL is lost: it ends at {format_lsn(fork.wal_end)}, but {found}")
+                    evidence = f"a page of {path.relative_to(data)} has the LSN {format_lsn(scanned.highest)}"
+                    raise Rejection(WAL_LOST, f"WAL is lost: it ends at {format_lsn(fork.wal_end)}, but {evidence}")
                 yield path, scanned
 
     return check(), unlogged
 
 
 def check_pages(programs: str, data: Path, fork: Fork) -> None:
-    """Raise ``Rejection`` if the stopped copy has a page whose WAL is lost."""
+    """Raise ``Rejection`` if a page of the stopped copy has an LSN beyond the end of its WAL, ``fork.wal_end``."""
     for _ in _survey(programs, data, fork, math.inf)[0]:
         pass
 
 
 def _is_last_segment(path: Path) -> bool:
+    """Say whether a relation's file is followed by no further non-empty segment file (``.1``, ``.2``, …)."""
     relation, _, segment = path.name.partition(".")
     following = path.with_name(f"{relation}.{int(segment or 0) + 1}")
     return not (following.exists() and following.stat().st_size)
@@ -267,7 +275,11 @@ def begin_rewind(programs: str, data: Path, fork: Fork) -> None:
 
 
 def _read_list(data: Path) -> "Iterator[tuple[Path, int | None, dict[str, int], int]]":
-    """Yield each file, its former size if it was cut, its pages beyond the fork, and its unread bytes."""
+    """Yield the entries of the list that ``begin_rewind`` has written beside the data directory.
+
+    Each has a file, its size before a truncation or ``None``, offset → LSN for its diverged pages, and the number of
+    leading bytes that were not scanned.
+    """
     with Path(f"{data}{LIST}").open(encoding="utf-8") as lines:
         next(lines)
         for name, size, late, unread_bytes in map(json.loads, lines):
@@ -279,8 +291,8 @@ def _run_pg_rewind(argv: list[str], data: Path, page_bytes: int) -> dict[Path, l
     written = defaultdict(list)
     with subprocess.Popen([*argv, "--debug"], stderr=subprocess.PIPE, encoding="utf-8", errors="replace") as process:
         for line in process.stderr or ():
-            if found := WRITE.search(line):
-                written[data / found[1]].append(range(int(found[2]), int(found[2]) + int(found[3]), page_bytes))
+            if match := WRITE.search(line):
+                written[data / match[1]].append(range(int(match[2]), int(match[2]) + int(match[3]), page_bytes))
             elif not DEBUG.match(line):
                 print(line, end="", file=sys.stderr, flush=True)  # noqa: T201
     if process.returncode:
@@ -289,9 +301,11 @@ def _run_pg_rewind(argv: list[str], data: Path, page_bytes: int) -> dict[Path, l
 
 
 def follow_rewind(programs: str, data: Path, fork: Fork, argv: list[str]) -> float:
-    """Run pg_rewind, and list the unread pages beyond the fork; return the time at which pg_rewind ended.
+    """Run pg_rewind (``argv``) while scanning the rest of the files; return the monotonic time when it ended.
 
-    A page may have been replaced before it was read, so the pages that pg_rewind says it has written are left out.
+    Pages with LSNs after the ``fork`` are appended to the list that ``begin_rewind`` wrote, except those that
+    pg_rewind says it has written, perhaps before they were read. With nothing left to scan, pg_rewind replaces this
+    process.
     """
     sizes = {path: unread_bytes for path, _, _, unread_bytes in _read_list(data) if unread_bytes}
     if not sizes:
@@ -307,7 +321,10 @@ def follow_rewind(programs: str, data: Path, fork: Fork, argv: list[str]) -> flo
 
 
 def is_unfinished(data: Path) -> bool:
-    """Say whether a rewind of this data has begun, and has not passed its check. Other data has had another start."""
+    """Say whether a rewind of this data has begun, and has not passed its page check.
+
+    The list of pages beside the directory shows that, unless the server has been started since it was written.
+    """
     listing = Path(f"{data}{LIST}")
     if not listing.exists():
         return False
@@ -316,7 +333,7 @@ def is_unfinished(data: Path) -> bool:
 
 
 def restore_sizes(data: Path) -> None:
-    """Give the files their unwritten pages back, after pg_rewind has changed nothing."""
+    """Extend the relation files that ``begin_rewind`` has truncated again, after pg_rewind has changed nothing."""
     for path, size, *_ in _read_list(data):
         if size:
             os.truncate(path, size)
@@ -335,10 +352,10 @@ def finish_rewind(data: Path) -> None:
     """Raise ``Rejection`` if pg_rewind has left a diverged page, and add the files that pg_rewind 13 omits."""
     if not (data / "backup_label").exists():  # pg_rewind has found nothing to do
         restore_sizes(data)
-    kept = {path: count for path, _, late, _ in _read_list(data) if (count := _count_kept_pages(path, late))}
-    if kept:
-        pages = f"{sum(kept.values())} of the pages that only this copy has changed"
-        raise Rejection(PAGES_KEPT, f"pg_rewind has kept {pages}, as in {min(kept).relative_to(data)}")
+    diverged = {path: count for path, _, late, _ in _read_list(data) if (count := _count_kept_pages(path, late))}
+    if diverged:
+        pages = f"{sum(diverged.values())} of the pages that only this copy has changed"
+        raise Rejection(PAGES_KEPT, f"pg_rewind has kept {pages}, as in {min(diverged).relative_to(data)}")
     version = data / "PG_VERSION"
     for relation_map in (*data.glob("base/*/pg_filenode.map"), *data.glob("pg_tblspc/*/*/*/pg_filenode.map")):
         if not (missing := relation_map.with_name(version.name)).exists():
@@ -347,7 +364,7 @@ def finish_rewind(data: Path) -> None:
 
 
 def describe_rejection(instance: str, reason: str) -> str:
-    """Return the line for the journal, which is an event."""
+    """Return the journal line that says that a copy must be replaced, with the tag that makes it an event."""
     return f"{instance}: the copy can't be trusted, and has to be replaced: {reason} [event: copy-damaged]"
 
 
@@ -362,7 +379,10 @@ def report_rejection(instance: str, reason: str) -> None:
 
 
 def main() -> None:
-    """Run a verb of the module's description."""
+    """Run one step of the page check around pg_rewind: ``check``, ``begin``, ``follow`` or ``finish``.
+
+    If the copy must be replaced, log why, and exit with the status of that rejection.
+    """
     verb, instance, *arguments = sys.argv[1:]
     began = time.monotonic()
     try:

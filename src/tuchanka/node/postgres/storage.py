@@ -13,7 +13,10 @@ MOUNT_S = 120.0
 
 
 async def run_as_root(machine: Runner, verb: Verb, paths: Iterable[str]) -> None:
-    """Apply a verb of ``directories.sh`` to paths; raise ``DeploymentError`` if one is unmounted or unusable."""
+    """Check, mount or create these directories for postgres, as the ``verb`` of directories.sh says.
+
+    Raise ``DeploymentError`` if one is unmounted or unusable.
+    """
     argv = directories.command(verb, paths)
     done = await machine.run(argv, stdin=directories.SCRIPT.encode(), timeout=MOUNT_S, check=False)
     if done.status:

@@ -79,6 +79,7 @@ def add_descendants(processes: "dict[int, Process]", pids: "set[int]") -> "set[i
 
 
 def _find_marked(processes: "dict[int, Process]", mark: str) -> "set[int]":
+    """Return the PIDs whose environment has the job ID ``mark``, with their descendants."""
     marked = {pid for pid in processes if f"{MARK}={mark}" in read_file(f"/proc/{pid}/environ").split("\0")}
     return add_descendants(processes, marked)
 
@@ -93,14 +94,21 @@ def _add_counters(path: str, pattern: str) -> int:
 
 
 def _add_steps(steps: "dict[str, int]", name: str, process: Process, io_file: str) -> None:
-    """Add a process's I/O and CPU time to ``steps``. While it waits for the disk, fewer dirty pages count too."""
+    """Add a process's I/O and CPU time to the progress counter ``steps[name]``.
+
+    While the process waits for the disk, a further counter grows as the kernel's dirty pages shrink.
+    """
     steps[name] = steps.get(name, 0) + _add_counters(io_file, "[rw]char") // STEP_BYTES + process.ticks // STEP_TICKS
     if process.state == "D":
         steps[f"flush-{name}-{steps[name]}"] = (1 << 24) - (_add_counters("/proc/meminfo", "Dirty|Writeback") >> 10)
 
 
 def _measure_server(processes: "dict[int, Process]", data: str, steps: "dict[str, int]") -> None:
-    """Add a starting or stopping server's progress to ``steps``, by role and segment: retries don't count."""
+    """Add progress counters to ``steps`` for the server in ``data``, unless it is ready for connections.
+
+    Its startup, checkpointer, walsender and archiver processes count by the WAL segment in their titles, or else by
+    I/O and CPU time. The keys name the role and not the PID, so that retries are no progress.
+    """
     lines = read_file(f"{data}/postmaster.pid").split("\n")
     if "".join(lines[7:]).startswith("ready"):
         return
@@ -116,7 +124,9 @@ def _measure_server(processes: "dict[int, Process]", data: str, steps: "dict[str
 
 
 def measure_work(processes: "dict[int, Process]", selection: "list[str]") -> "dict[str, int]":
-    """Return name → steps. Work makes progress while the sum of each name's highest value grows.
+    """Return name → progress counter (I/O, CPU time or WAL segment) for the selected processes.
+
+    Work makes progress while the sum of each name's highest value grows.
 
     ``mark=TEXT`` and ``command=REGEX`` select processes with their descendants, ``pid=NUMBER`` one process, and
     ``server=DATA`` a server while it starts, recovers or stops.
@@ -137,7 +147,7 @@ def measure_work(processes: "dict[int, Process]", selection: "list[str]") -> "di
 
 
 def print_steps() -> None:
-    """Print a line ``NAME STEPS`` for each process that the program's arguments select."""
+    """Print ``NAME COUNTER`` for the progress of each process that the arguments select; see ``measure_work``."""
     steps = measure_work(list_processes(), sys.argv[1:])
     sys.stdout.writelines(f"{name} {steps[name]}\n" for name in sorted(steps))
 
@@ -186,7 +196,7 @@ class Progress:
         return sum(self.moved.values()) - before
 
     def take_sample(self, steps: "dict[str, int]", now: float) -> "dict[str, int | bytes]":
-        """Record a measurement, and return the figures for the file ``state``."""
+        """Update the job's progress from the counters ``steps``; return its bytes, rate, phase and times."""
         if not self.is_reported:
             moved = sum(self.moved.values())
             if not self.job.total_bytes and self.share > 0.01:
@@ -236,15 +246,18 @@ class Supervisor:
         self._write_state()
 
     def _fail(self, failure: str) -> None:
+        """Record why the job must end, unless it has a reason already."""
         self.failure = self.failure or failure
 
     def _write_state(self) -> None:
+        """Replace the file ``state`` atomically with the job's state, as URL-quoted ``KEY=VALUE`` lines."""
         texts = {key: value if isinstance(value, bytes) else str(value) for key, value in self.state.items()}
         lines = "".join(f"{key}={quote(texts[key], '/ :')}\n" for key in texts)
         (self.directory / "state.new").write_text(lines, encoding="utf-8")
         (self.directory / "state.new").replace(self.directory / "state")
 
     def _spawn(self, argv: "list[str]", stdin: str, user: "str | None") -> "subprocess.Popen[bytes]":
+        """Start a step's command as ``user``, with the job's ID in its environment and pipes for its output."""
         if user and os.geteuid() == 0:
             argv = ["setpriv", f"--reuid={user}", f"--regid={pwd.getpwnam(user).pw_gid}", "--init-groups", *argv]
         argv = ["sh", "-c", 'umask 022; exec env "$@"', "step", f"{MARK}={self.job.labels['id']}", *argv]
@@ -303,6 +316,7 @@ class Supervisor:
         return bool(ready)
 
     def _report_progress(self, processes: "dict[int, Process]", now: float) -> None:
+        """Measure the job's progress, write it to the state file, and fail the job if it has stalled."""
         selection = f"server={self.job.server}" if self.job.server else f"mark={self.job.labels['id']}"
         self.state.update(self.progress.take_sample(measure_work(processes, [selection]), now))
         if now - self.progress.progressed > self.job.still_s:
@@ -311,6 +325,7 @@ class Supervisor:
             self._write_state()
 
     def _kill_processes(self) -> None:
+        """Kill all processes of the job, and repeat that for up to 5 s until none is left."""
         for _ in range(100):
             processes = list_processes()
             alive = [pid for pid in _find_marked(processes, self.job.labels["id"]) if processes[pid].state != "Z"]

@@ -18,7 +18,7 @@ class ThisMachine:
     name: str
 
     async def command(self, argv: Sequence[str]) -> list[str]:
-        """Return the command as it is."""
+        """Return the command line that runs ``argv`` on this machine: ``argv`` itself, as no SSH is needed."""
         return list(argv)
 
     async def run(

@@ -70,7 +70,7 @@ class Measurement(str):
     state: WorkState
 
     def __new__(cls, state: WorkState) -> Self:
-        """Word the state."""
+        """Return the job's progress figures as a string that also carries the ``state``."""
         note = super().__new__(cls, state.figures)
         note.state = state
         return note
@@ -111,7 +111,7 @@ def read_fields(text: str) -> dict[str, str]:
 
 
 def make_state(fields: Mapping[str, str]) -> WorkState:
-    """Return the state that the fields describe."""
+    """Return a long job's progress from the ``KEY=VALUE`` fields of its supervisor's state file."""
     done, total, rate = (int(fields.get(key) or 0) for key in ("done", "total", "rate"))
     return WorkState(
         kind=fields.get("kind", "work"),

@@ -56,7 +56,9 @@ class Tail:
     cancelled: int = 0
 
     def describe_confirmed(self, origins: Sequence[Mapping[str, Any]]) -> str:
-        """Name the commits that may have been confirmed to a publisher, given the primary's answer to ``ORIGINS``.
+        """Return a phrase for the commits that subscriptions may have confirmed to their publishers, or "".
+
+        ``origins`` are the primary's replication origins, as the query ``ORIGINS`` returns them.
 
         A worker that waits for the standby is at most one commit ahead of it. More commits prove that the worker
         did not wait, even if the subscription has been corrected since.
@@ -74,9 +76,10 @@ class Tail:
     def describe_loss(
         self, instance: str, node: str, origins: Sequence[Mapping[str, Any]], *, has_waited: bool
     ) -> str:
-        """Return the clause "discard …" for a question about these commits; empty if none was acknowledged.
+        """Return the clause "discard the commits …" for a confirmation prompt; empty if none was acknowledged.
 
-        A server that ``has_waited`` for its standbys has acknowledged only cancelled waits and subscribed commits.
+        ``origins`` are the primary's replication origins. A server that ``has_waited`` for its synchronous standbys
+        has acknowledged only commits whose wait was cancelled, and those of logical subscriptions.
         """
         confirmed = self.describe_confirmed(origins)
         if not (self.commits or self.cut) or (has_waited and not (self.cancelled or confirmed)):
@@ -86,7 +89,7 @@ class Tail:
 
     @property
     def unexplained(self) -> str:
-        """What the server did that no failover explains, completing "it …"; empty where it did nothing."""
+        """Why a failover can't explain these commits, as the words in "it … the failover"; empty if it can."""
         if self.again:
             # PostgreSQL restarts itself after a crash, and may be lost in the next moment.
             crashed = self.since and not self.after and _seconds(self.restarted, self.last) < BRIEF_S
@@ -99,7 +102,7 @@ class Tail:
 
     @property
     def words(self) -> str:
-        """How much it is, and until when."""
+        """A phrase with the number of transactions and rows, and the time of the last commit."""
         if not self.last:
             return "an unknown number of transactions"
         least = "at least " * self.cut
@@ -117,21 +120,22 @@ def _seconds(begin: str, end: str) -> float:
 
 
 def parse_count(text: str) -> Tail:
-    """Read the count that ``COUNT`` prints."""
-    found = re.search(r"^(\d+)\|(\d+)\|(\d+)\|([^|\n]*)\|([^|\n]*)\|([^|\n]*)\|(.*)$", text, re.MULTILINE)
-    if not found:
+    """Parse the summary of commits that written.awk makes of pg_waldump's output; without one, ``cut`` is set."""
+    match = re.search(r"^(\d+)\|(\d+)\|(\d+)\|([^|\n]*)\|([^|\n]*)\|([^|\n]*)\|(.*)$", text, re.MULTILINE)
+    if not match:
         return Tail(cut=True)
-    origins = {int(origin): int(count) for origin, count in re.findall(r"(\d+):(\d+)", found[7])}
-    tail = Tail(int(found[1]), int(found[2]), int(found[3]), found[4], found[5], found[6], origins=origins)
+    origins = {int(origin): int(count) for origin, count in re.findall(r"(\d+):(\d+)", match[7])}
+    tail = Tail(int(match[1]), int(match[2]), int(match[3]), match[4], match[5], match[6], origins=origins)
     return replace(tail, first="".join(re.findall(r"(?m)^first\|(.*)$", text)))
 
 
 async def _count_cancelled(machine: Runner, instance: str, tail: Tail) -> int:
+    """Count the cancelled waits for a synchronous standby in the journal, since the first commit of ``tail``."""
     if not tail.first:
         return 0
     options = f"--identifier=postgres-{instance}", f"--since={tail.first} UTC", f"--grep={CANCELLED}"
-    found = await machine.run(["journalctl", "--quiet", "--output=cat", *options], check=False)  # 1 for no match
-    return min(len(found.stdout.splitlines()), tail.commits)
+    journal = await machine.run(["journalctl", "--quiet", "--output=cat", *options], check=False)  # 1 for no match
+    return min(len(journal.stdout.splitlines()), tail.commits)
 
 
 async def written_after(
