@@ -22,7 +22,7 @@ NO_PRIMARY_S = 30.0
 
 
 def tell_pgbouncer(console: Session, command: str) -> bool:
-    """Run a command that waits for clients, and say whether it succeeded. The unit of the pause has the deadline."""
+    """Send PAUSE or RESUME to PgBouncer's console, and say whether it succeeded; the systemd unit limits the wait."""
     return console.send(command) and console.receive(UNIT_ENDS_S) is not None
 
 
@@ -32,7 +32,11 @@ def is_answering(console: Session) -> bool:
 
 
 def hold_pause(names: ProxyNames) -> None:
-    """Block until the primary has moved, or the pause's lease has ended and a primary is found or overdue."""
+    """Block for as long as PgBouncer's clients should stay paused during a switchover.
+
+    That ends when HAProxy routes to a new primary. If the pausing command stops renewing its lease file, it ends once
+    there is any primary, or after ``NO_PRIMARY_S``.
+    """
     lease = Lease(names.lease)
     while True:
         overdue_s, worker = -lease.measure_remaining(), find_worker(names)
@@ -64,7 +68,7 @@ def try_login(names: ProxyNames, address: str, port: int) -> str:
 
 
 def is_confirmed_soon(names: ProxyNames) -> bool:
-    """Say whether one of the next role checks confirms the primary; a single late check is no problem."""
+    """Say whether HAProxy's role checks confirm the primary within ``CONFIRM_S``; one late check is no problem."""
     end = time.monotonic() + CONFIRM_S
     while not ((worker := find_worker(names)) and worker.is_settled):
         if time.monotonic() > end:
@@ -112,7 +116,11 @@ def open_console(names: ProxyNames, port: int) -> Session:
 
 
 def main() -> int:
-    """Run the program, and return its exit status."""
+    """Run ``INSTANCE PORT VERB`` on a proxy machine, and return the exit status.
+
+    ``pause``, ``hold`` (until the primary has moved) and ``resume`` control PgBouncer. ``prepare`` and ``watch``
+    route HAProxy to the primary. Any other verb prints the proxy's problems.
+    """
     instance, port, verb = sys.argv[1:]
     names, is_done = ProxyNames(instance), True
     console = open_console(names, int(port))

@@ -59,17 +59,17 @@ class ProxyNames:
 
     @property
     def watch(self) -> str:
-        """The unit of ``watch.py``."""
+        """The systemd unit that points HAProxy at the primary, and refuses clients while there is none."""
         return f"proxy-watch@{self.instance}.service"
 
     @property
     def route(self) -> str:
-        """HAProxy's map with the last primary; it outlives the proxy's programs, but not a reboot."""
+        """The path of HAProxy's map file that names the last primary; it outlives a restart, but not a reboot."""
         return f"/run/proxy-route-{self.instance}"
 
     @property
     def pause_mark(self) -> str:
-        """The runtime directory of the unit ``pause``."""
+        """The path of the systemd runtime directory that exists while PgBouncer's clients are paused."""
         return f"/run/proxy-pause-{self.instance}"
 
     @property
@@ -84,5 +84,5 @@ class ProxyNames:
 
     @property
     def lease(self) -> str:
-        """The file that names the primary before a pause; the pausing command touches it for as long as it lives."""
+        """The path of the file that names the primary before a pause; the pausing command keeps touching it."""
         return f"/run/proxy-lease-{self.instance}"

@@ -37,7 +37,10 @@ REPEAT_S, NFT_S = 5.0, 20.0
 
 
 def decide_route(worker: Worker, last: str) -> str:
-    """Return the only primary; else the ``last`` one, or ``NO_NODE`` if that is demoted or replaced."""
+    """Return the node for new sessions: the only primary in HAProxy's role checks (``worker``), else ``last``.
+
+    The result is ``NO_NODE`` if ``last`` has been demoted or replaced.
+    """
     if len(worker.primaries) == 1:
         return worker.primaries[0]
     is_demoted = worker.answers.get(last, Answer.STANDBY) is Answer.STANDBY
@@ -46,7 +49,7 @@ def decide_route(worker: Worker, last: str) -> str:
 
 
 def find_objection(worker: Worker, route: str) -> str:
-    """Return why the role checks allow no new clients; empty if they do."""
+    """Return why HAProxy's role checks (``worker``) allow no new clients on the node ``route``; empty if they do."""
     if route == NO_NODE or worker.primaries[1:]:
         return f"HAProxy finds {len(worker.primaries) or 'no'} primaries"
     return f"{route} has no quorum" if worker.answers.get(route) is Answer.INQUORATE else ""
@@ -78,7 +81,7 @@ class PortProbe:
         self._began = -math.inf
 
     def has_connected(self, address: str, port: int) -> bool:
-        """Say whether an attempt has succeeded since the last call."""
+        """Say whether a TCP connection has succeeded since the last call, and start the next attempt when due."""
         is_connected = False
         if self._socket and select.select([], [self._socket], [], 0)[1]:
             is_connected = not self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
@@ -92,7 +95,7 @@ class PortProbe:
         return is_connected
 
     def close(self) -> None:
-        """End the attempt."""
+        """Close the socket of the pending connection attempt, if there is one."""
         if self._socket:
             self._socket.close()
         self._socket = None
@@ -186,7 +189,7 @@ class Watch:
 
 
 def watch_haproxy(names: ProxyNames, settings: Settings, console: Session) -> NoReturn:
-    """Run until the unit is stopped."""
+    """Keep HAProxy pointed at the primary and PgBouncer's pools within their budget, until the unit is stopped."""
     prepare_route(names, settings)
     watch, limiter = Watch(names, settings, console), PoolLimiter(console, settings)
     while True:
