@@ -30,17 +30,17 @@ class Over:
 
     @property
     def back(self) -> float:
-        """When a write was acknowledged again."""
+        """When the outage ended: the next acknowledged write, or else the outcome of its last failed one."""
         return self.outage.known if self.outage.over is None else self.outage.over
 
     @property
     def away_s(self) -> float:
-        """How long writes were away."""
+        """The length of the write outage in seconds."""
         return self.back - self.outage.began
 
     @property
     def waiting_s(self) -> float:
-        """How long clients were left waiting: who isn't refused waits, also who is served in the end."""
+        """The seconds of the outage in which clients were left waiting, and not refused at once."""
         return max(0.0, self.away_s - self.waits.refused_s)
 
 
@@ -56,20 +56,23 @@ class Outages:
         self._known: dict[int, Write] = {}
 
     def begin(self, seq: int, due: float) -> None:
-        """Note that a beat has begun."""
+        """Record that test write number ``seq``, scheduled for the time ``due``, is under way."""
         self._open.begin(seq, due)
 
     @property
     def settled(self) -> int:
-        """The last beat of which, and of all before it, the outcome is known."""
+        """The highest number up to which every test write has its outcome."""
         return self._open.settled
 
     def known_until(self, now: float) -> float:
-        """Return until when every beat that was due has had its outcome: a moment before the first that hasn't."""
+        """Return the time up to which all test writes have an outcome: just before the oldest open one or ``now``."""
         return self._open.find_oldest_due(now) - MOMENT_S
 
     def end(self, seq: int, write: Write | None) -> list[Over]:
-        """Note a beat's outcome, None where it says nothing of the service; return the outages that have ended."""
+        """Record the outcome of test write ``seq``, and return the outages that are now known to have ended.
+
+        ``write`` is None if the attempt says nothing about the service.
+        """
         self._open.end(seq)
         if write is None:
             return []
@@ -81,16 +84,17 @@ class Outages:
             self.since = None
         last = self.settled
         settled = tuple(self._known[number] for number in sorted(self._known) if number <= last)
-        ended = [one for one in outages(settled) if one.over is not None]
+        ended = [item for item in outages(settled) if item.over is not None]
         if settled and settled[-1].outcome == "acknowledged":
-            for one in settled[:-1]:  # the last one says that it was good before what follows
-                del self._known[one.seq]
-            return [Over(one, waits(settled, (one,)), _indeterminate(settled, one)) for one in ended]
+            for item in settled[:-1]:  # the last one says that it was good before what follows
+                del self._known[item.seq]
+            return [Over(item, waits(settled, (item,)), _indeterminate(settled, item)) for item in ended]
         return []
 
 
 def _indeterminate(writes: Sequence[Write], away: Outage) -> int:
-    return sum(1 for one in writes if away.first <= one.seq <= away.last and one.outcome == "indeterminate")
+    """Count the writes of the outage ``away`` that were sent and never answered."""
+    return sum(1 for write in writes if away.first <= write.seq <= away.last and write.outcome == "indeterminate")
 
 
 class Commits:
@@ -106,11 +110,11 @@ class Commits:
 
     @property
     def lost(self) -> tuple[Range, ...]:
-        """The acknowledged commits that the latest count missed."""
+        """The ranges of acknowledged write numbers that the primary lacked at the last comparison."""
         return self._ledger.lost
 
     def feed(self, write: Write) -> None:
-        """Count a write."""
+        """Count a test write's outcome; if it was acknowledged, record its number and its latency."""
         self.outcomes[write.outcome] += 1
         self.error = write.error or self.error
         self.up_to = max(self.up_to, write.seq)
@@ -120,7 +124,10 @@ class Commits:
             self._ledger.acknowledge(write.seq, write.seq)
 
     def compare(self, found: Iterable[Sequence[int]], up_to: int) -> int:
-        """Compare with what a primary has; return how many acknowledged commits are gone that weren't before."""
+        """Return how many acknowledged writes up to number ``up_to`` are newly missing on the primary.
+
+        ``found`` has the write numbers that the primary stores, as [first, last] ranges.
+        """
         return length(self._ledger.compare(found, up_to))
 
     @property
@@ -141,7 +148,10 @@ class Reads:
     _last: Read | None = None
 
     def feed(self, read: Read) -> None:
-        """Take a read; the first ones may come before the table does."""
+        """Count a test read as failed, or record its age and whether it showed an older row than the last read.
+
+        Failures before the first success are ignored: the table may not have reached the standby yet.
+        """
         self.fresh = is_fresh(read)
         if self._last is None and not read.ok:
             return
@@ -166,7 +176,7 @@ class Thinner:
         self._kept: dict[tuple[str, str], float] = {}
 
     def feed(self, event: Event) -> None:
-        """Take an event."""
+        """Record an event: every probe within ``WHOLE_S`` of a failure or change, and only samples of the others."""
         if not isinstance(event, Write | Read | RoleProbe | Attempt):
             self._keep(event)
             return
@@ -181,12 +191,13 @@ class Thinner:
             self._thin(self._held.popleft())
 
     def flush(self) -> None:
-        """Hand on what is held back, whole."""
+        """Record everything that is buffered: the summaries of older writes, and each recent event."""
         self._fold()
         while self._held:
             self._keep(self._held.popleft())
 
     def _is_trouble(self, event: Write | Read | RoleProbe | Attempt) -> bool:
+        """Say whether a probe failed, hung, was stale or changed its result; remember it as its series' last."""
         if isinstance(event, Write):
             return event.outcome != "acknowledged" or event.t - event.due >= HANGING_S
         name = _stream(event)
@@ -200,6 +211,7 @@ class Thinner:
         return not is_fresh(event) or back
 
     def _thin(self, event: Event) -> None:
+        """Record an event of a quiet period sparsely: writes as summaries, other probes once in ``CALM_EVERY_S``."""
         if isinstance(event, Write):
             self._calm.append(event)
             if event.t - self._calm[0].t >= STRETCH_S:
@@ -211,7 +223,7 @@ class Thinner:
                 self._keep(event)
 
     def _fold(self) -> None:
-        """Hand on calm writes as one event for each run without a gap."""
+        """Record the buffered successful writes as one summary event for each run of consecutive numbers."""
         run: list[Write] = []
         for write in [*sorted(self._calm, key=lambda one: one.seq), None]:
             if run and (write is None or write.seq != run[-1].seq + 1):
@@ -223,17 +235,19 @@ class Thinner:
 
 
 def _stream(event: Read | RoleProbe | Attempt) -> tuple[str, str]:
+    """Return the key of an event's series: its kind, and its instance, VIP or node."""
     if isinstance(event, Attempt):
         return event.kind, event.instance
     return event.kind, event.vip if isinstance(event, Read) else event.node
 
 
 def _served(run: Sequence[Write]) -> WritesServed:
+    """Return one summary event for a run of consecutive acknowledged writes."""
     return WritesServed(
-        t=max(one.t for one in run),
+        t=max(write.t for write in run),
         instance=run[0].instance,
         first=run[0].seq,
         last=run[-1].seq,
         due=run[0].due,
-        longest_s=max(one.t - one.due for one in run),
+        longest_s=max(write.t - write.due for write in run),
     )

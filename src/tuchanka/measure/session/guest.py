@@ -76,7 +76,7 @@ class Table:
 
     @property
     def qualification(self) -> str:
-        """SQL for the full name of a table that the user has given, which the account's search path finds."""
+        """SQL that resolves the user's table name by the account's search path, and returns it with its schema."""
         table = f"{literal(self.name)}::pg_catalog.regclass::pg_catalog.oid"
         find = f"SELECT pg_catalog.set_config('tuchanka.table', {table}::pg_catalog.text, true)"
         return f"{CONFIGURED_PATH}{find}; {FOR_TRANSACTION}SELECT current_setting('tuchanka.table')::oid::regclass"
@@ -99,11 +99,12 @@ class Table:
 
     @property
     def release(self) -> str:
-        """SQL that ends the sessions whose commits wait: each keeps its lock on the table."""
+        """SQL that terminates this run's sessions whose INSERTs hang, since each holds a lock on the table."""
         return f"SELECT pg_terminate_backend(pid) {self._ours}"
 
     @property
     def _ours(self) -> str:
+        """The FROM and WHERE clauses that select the sessions in which this run's test INSERTs are still active."""
         return (
             "FROM pg_stat_activity WHERE state = 'active' AND pid <> pg_backend_pid() AND usename = current_user "
             f"AND starts_with(query, '{FOR_TRANSACTION}INSERT ') AND strpos(query, {literal(self.run)}) > 0"
@@ -111,7 +112,7 @@ class Table:
 
     @property
     def others(self) -> str:
-        """SQL for the other runs that have rows."""
+        """SQL for the IDs of the other measurement runs that have rows in the table."""
         return f"SELECT DISTINCT run FROM {self.name} WHERE run <> {literal(self.run)} ORDER BY 1"
 
     def write(self, seq: int, written: float) -> str:

@@ -32,7 +32,7 @@ class Channel(Protocol):
         """Where the server is, for messages."""
 
     async def ask(self, statement: str, deadline: Deadline, /) -> Answer:
-        """Run one statement."""
+        """Run one statement, and return its rows or its error."""
 
     def close(self) -> None:
         """Release the connection."""
@@ -60,17 +60,20 @@ class Visit:
         return answer
 
     async def first(self, statements: Sequence[str]) -> Sequence[str | None] | None:
-        """Return the answer to the first statement that isn't refused."""
+        """Run the statements in turn until one returns a row, and return that row; None if all are refused."""
         for statement in statements:
             if rows := (await self.ask(statement)).rows:
                 return rows[0]
         return None
 
     async def learn(self, questions: Mapping[str, str]) -> None:
-        """Ask for facts, all at once; where that is refused, for each half of them by itself."""
+        """Run the queries (name → SQL) in one statement, and store their results in ``seen.facts``.
+
+        If the server refuses it, each half is tried by itself. A single refused query goes to ``seen.hidden``.
+        """
         who = self.seen.identity.server if self.seen.identity else None
-        told = ", ".join(f"'{name}', ({sql})" for name, sql in questions.items())
-        answer = await self.ask(f"SELECT {SERVER if who else 'NULL'}, json_build_object({told})")
+        pairs = ", ".join(f"'{name}', ({sql})" for name, sql in questions.items())
+        answer = await self.ask(f"SELECT {SERVER if who else 'NULL'}, json_build_object({pairs})")
         if answer.rows:
             server, text = answer.rows[0]
             known: dict[str, Any] = json.loads(text or "{}")
@@ -93,7 +96,7 @@ class Visit:
         self.connection = None
 
     def lost(self, error: Unreachable) -> None:
-        """Note why it says nothing, or nothing any more."""
+        """Close the connection, and replace what is known about the server with the reason why it is unreachable."""
         self.close()
         self.seen = Seen(
             self.seen.name,
@@ -106,14 +109,17 @@ class Visit:
 
 
 async def look(nodes: Sequence[tuple[str, Target]]) -> Readiness:
-    """Connect to every address of the nodes, and examine the servers there."""
+    """Connect to every address of the (name, target) ``nodes``, and return whether each standby could take over."""
     return await examine(
         [visit for some in await asyncio.gather(*(_ways(*node) for node in nodes)) for visit in some]
     )
 
 
 async def examine(visits: Sequence[Visit], instance: Instance | None = None) -> Readiness:
-    """Ask every server and judge; wait a little while something may be on its way."""
+    """Query all servers, commit on the primary, and return whether each standby could take over.
+
+    The positions are read again for up to ``ARRIVES_S`` while a standby may only lag. All connections are closed.
+    """
     try:
         await asyncio.gather(*(_tried(visit, _meet(visit)) for visit in visits))
         await _all(visits, _mark, standbys=False)
@@ -121,38 +127,39 @@ async def examine(visits: Sequence[Visit], instance: Instance | None = None) -> 
         while True:
             await _all(visits, _see_positions, standbys=True)
             await _all(visits, _see_positions, standbys=False)
-            found = judge([visit.seen for visit in visits], instance)
-            if not found.waits:
-                return found
+            readiness = judge([visit.seen for visit in visits], instance)
+            if not readiness.waits:
+                return readiness
             try:
                 async with time:
                     await asyncio.sleep(AGAIN_S)
             except TimeoutError:
-                return found
+                return readiness
     finally:
         for visit in visits:
             visit.close()
 
 
 async def _ways(name: str, target: Target) -> list[Visit]:
-    """Return each address of a name as a server of its own, for it may be."""
+    """Resolve a host, and return an unconnected ``Visit`` for each address, since each may be another server."""
     attempts = list(target.attempts())
-    found = [""]
+    addresses = [""]
     if len(attempts) == 1:
         try:
             async with Deadline(ASK_S):
-                found = await addresses_of(attempts[0])
+                addresses = await addresses_of(attempts[0])
         except TimeoutError, OSError, UnicodeError:
             pass  # who connects will hear it again
-    if len(found) == 1:
-        return [Visit(Seen(name, found[0]), target=target)]
+    if len(addresses) == 1:
+        return [Visit(Seen(name, addresses[0]), target=target)]
     return [
-        Visit(Seen(name, one, apart=True), target=Target.of(make_conninfo(target.conninfo, hostaddr=one)))
-        for one in found
+        Visit(Seen(name, address, apart=True), target=Target.of(make_conninfo(target.conninfo, hostaddr=address)))
+        for address in addresses
     ]
 
 
 async def _tried(visit: Visit, work: Awaitable[None]) -> None:
+    """Await ``work`` on a server; if that is unreachable, record the error in ``visit`` instead of raising it."""
     try:
         await work
     except Unreachable as error:
@@ -160,13 +167,13 @@ async def _tried(visit: Visit, work: Awaitable[None]) -> None:
 
 
 async def _all(visits: Sequence[Visit], do: Callable[[Visit], Awaitable[None]], *, standbys: bool) -> None:
-    """Do something with all servers of a role at the same time."""
-    known = [one for one in visits if one.seen.identity and one.seen.identity.in_recovery is standbys]
-    await asyncio.gather(*(_tried(one, do(one)) for one in known if one.connection))
+    """Run ``do`` concurrently on all connected standbys, or on all primaries; a lost connection is recorded."""
+    known = [visit for visit in visits if visit.seen.identity and visit.seen.identity.in_recovery is standbys]
+    await asyncio.gather(*(_tried(visit, do(visit)) for visit in known if visit.connection))
 
 
 async def _meet(visit: Visit) -> None:
-    """Connect, and ask for everything that doesn't change."""
+    """Connect to a server, and store its identity, role and settings in ``visit.seen``; or raise ``Unreachable``."""
     if visit.target:
         visit.connection = await connect(visit.target.patient(ASK_S if visit.target.hosts[1:] else LOGIN_S))
     row = await visit.first(WHO)
@@ -178,15 +185,15 @@ async def _meet(visit: Visit) -> None:
 
 
 async def _mark(visit: Visit) -> None:
-    """Have a primary write something, and note how far its WAL was before."""
+    """Commit a transaction on a primary, and store its ID and the WAL position before it in ``visit.seen``."""
     row = await visit.first([*map(facts.mark, facts.WRITTEN), "SELECT NULL, txid_current()"])
     marked, xid = (int(value) if value else None for value in row or (None, None))
     visit.seen = replace(visit.seen, marked=marked, xid=xid)
 
 
 async def _see_positions(visit: Visit) -> None:
-    """Ask for what changes: how far a server is, and whom it feeds."""
+    """Store a server's current WAL positions and its pg_stat_replication in ``visit.seen``."""
     await visit.learn(facts.POSITIONS)
     if visit.seen.marked is not None:
-        row = await visit.first([facts.position(one) for one in reversed(facts.WRITTEN)])
+        row = await visit.first([facts.position(function) for function in reversed(facts.WRITTEN)])
         visit.seen = replace(visit.seen, written=int(row[0]) if row and row[0] else None)

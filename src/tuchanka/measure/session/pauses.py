@@ -21,13 +21,14 @@ class Pauses:
     def __init__(
         self, rate: float, keep: Callable[[Event], None], say: Callable[[str], None], wake: Callable[[], None]
     ) -> None:
+        """``rate`` is ticks a second; ``keep`` records an event, ``say`` prints, ``wake`` is called after a sleep."""
         self._rate, self._keep, self._say, self._wake = rate, keep, say, wake
         self.waking_until = self._paused_at = -1.0
         self._slept: float | None = None
         self._busy_s = 0.0
 
     def note(self, tick: Tick) -> None:
-        """See whether there was a pause before this tick."""
+        """Detect whether this computer slept or lagged before a tick of the measurement; record and report that."""
         slept = time.clock_gettime(SLEEPLESS) - time.monotonic()
         if self._slept is None:
             self._slept = slept

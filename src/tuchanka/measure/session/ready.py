@@ -153,7 +153,10 @@ def judge(seen: Sequence[Seen], instance: Instance | None = None) -> Readiness:
 
 
 def add_dependencies(readiness: Readiness, primary: str | None, inventories: Mapping[str, Inventory]) -> Readiness:
-    """Return the verdict with the nodes' extensions, libraries and locales compared, not just what SQL shows."""
+    """Return the readiness with findings from comparing each node's extensions, libraries and locales.
+
+    ``inventories`` has those by node; they replace what SQL alone has shown.
+    """
 
     def merge(node: str, reasons: tuple[Finding, ...]) -> tuple[Finding, ...]:
         if compared := tuple(compare_inventories(node, primary, inventories)):
@@ -235,7 +238,7 @@ def _list_fed_standbys(senders: Sequence[Seen]) -> list[Fed]:
 
 
 def _list_unqueried(fed: Sequence[Fed], asked: Sequence[Seen]) -> list[Fed]:
-    """Return those entries of pg_stat_replication that match none of the ``asked`` standbys by name."""
+    """Return the rows of pg_stat_replication (``fed``) that match none of the ``asked`` standbys by name."""
     names = Counter(_get_application_name(standby) for standby in asked if standby.identity)
     unqueried = []
     for standby in fed:
@@ -315,7 +318,11 @@ def _judge_unqueried(seen: Seen) -> Standby:
 
 
 def _judge_standby(standby: Seen, primary: Seen | None, fed: Sequence[Fed], *, alone: bool, is_pair: bool) -> Standby:
-    """Judge a standby by its own answers. ``alone``: exactly one primary answers, which the standby should follow."""
+    """Return why a standby could not take over, by its own answers and the pg_stat_replication rows ``fed``.
+
+    ``alone``: exactly one primary answers, which the standby should follow. ``is_pair``: it is one of two synchronous
+    copies, either of which can run without the other.
+    """
     if standby.identity is None:
         return _judge_unqueried(standby)
     if standby.several:
@@ -407,14 +414,14 @@ def _has_commit(standby: Seen, primary: Seen) -> bool | None:
 
 
 def _check_pair(primary: Seen | None) -> Iterator[Finding]:
-    """Yield why the standby of a synchronous pair would not be promoted; once promoted, it needs no standby."""
+    """Yield a finding if a pair's primary runs without synchronous replication: its standby would not be promoted."""
     if primary and primary.facts.get("standby_names") == "":
         says = f"would not be promoted: {primary.name} is running alone"
         yield Finding("alone", says, "wait until the standby has caught up; 'tuchanka status' shows the cause")
 
 
 def _check_standbys_left(standby: Seen, fed: Sequence[Fed]) -> Iterator[Finding]:
-    """Yield a reason if a standby would have too few synchronous standbys after its promotion."""
+    """Yield a finding if a standby, once promoted, would have too few synchronous standbys among those in ``fed``."""
     names = standby.facts.get("sync_names") or ""
     listed, name = named(names), _get_application_name(standby)
     synchronous = [row.name for row in fed if "*" in listed or row.name.lower() in listed]

@@ -30,7 +30,7 @@ class RemotePsql:
         return self.machine.name
 
     async def ask(self, statement: str, deadline: Deadline, /) -> Answer:
-        """Return the row, or the server's refusal of the statement.
+        """Run a statement by psql on the server's machine; return its single row, or the server's error.
 
         Raises:
             Unreachable: the machine or the server gave no answer, or no connection.

@@ -40,7 +40,7 @@ class Rounds:
         self._healing: asyncio.Task[None] | None = None
 
     async def run(self) -> None:
-        """Do the rounds, end them when the user asks for that, and take back what was done."""
+        """Run the rounds until they end or the user stops them, undo an open fault by ``--heal``, and stop."""
         try:
             await run_until(self._rounds(), self.enough, self.session.stop)
         finally:
@@ -50,7 +50,7 @@ class Rounds:
             self.session.stop.set()
 
     async def _whole_again(self) -> None:
-        """See what ``--heal`` came to."""
+        """After the last ``--heal``, record whether it succeeded, and wait until the service is steady again."""
         if not self.owed:
             self.session.trials.healed(time.monotonic())
         with contextlib.suppress(TuchankaError):  # that writes are away stands in the report
@@ -58,7 +58,7 @@ class Rounds:
             self.session.trials.stable(time.monotonic())
 
     async def take_back(self) -> None:
-        """Run ``--heal`` if that is owed, and remember why it failed."""
+        """Run ``--heal`` if the fault has not been undone yet; a failure is printed, and kept in ``unhealed``."""
         if self.owed:
             try:
                 await self._heal()
@@ -69,7 +69,7 @@ class Rounds:
                 self.unhealed = ""
 
     async def _heal(self) -> None:
-        """Run ``--heal``, or wait for it where it runs. It goes on when who waits for it doesn't."""
+        """Run the user's ``--heal`` command, or wait for the running one; cancelling this call does not stop it."""
         if self._healing is None or self._healing.done():
             self.session.screen.say(words.stamp(f"--heal: {words.command_name(self.options.heal)}"))
             self._healing = asyncio.create_task(_do(self.options.heal))
@@ -77,7 +77,7 @@ class Rounds:
         self.owed = False
 
     async def _rounds(self) -> None:
-        """Run the command again and again, each time from a steady service to a steady service."""
+        """Run all rounds of the user's fault command, and count lost commits between them; an error ends them."""
         name = self.options.fault or words.command_name(self.options.command)
         try:
             for number in range(1, self.options.rounds + 1):
@@ -91,7 +91,10 @@ class Rounds:
             self.session.screen.say(self.session.problem)
 
     async def run_round(self, number: int, name: str) -> bool:
-        """Run one round; return whether the application, if there is one, works at its end."""
+        """Run the user's fault command once, wait for the recovery, and run ``--heal``; ``name`` labels the fault.
+
+        Return false if the user's application has not recovered at the end.
+        """
         session, options = self.session, self.options
         await self.wait_until_steady("before the command")
         if options.application:
@@ -151,6 +154,7 @@ class Rounds:
         return False
 
     def _describe_application(self) -> str:
+        """Return why the user's application does not count as working yet."""
         return self.session.application.error or "no attempt has succeeded yet"
 
     async def wait_until_steady(
@@ -184,7 +188,7 @@ class Rounds:
 
     @contextlib.contextmanager
     def _announce(self, what: str, limit_s: float, why: Callable[[], str], hint: str = "") -> Iterator[None]:
-        """Say what the block waits for, if it takes long."""
+        """Print what the block waits for, why, and its time limit, if the block takes longer than ``SILENT_S``."""
         if self.owed:
             hint = "then --heal runs; Ctrl-C runs it now, and ends the measurement"
         timer = asyncio.get_running_loop().call_later(

@@ -35,16 +35,16 @@ class Servers:
     _refusal: tuple[float, str] = (-1.0, "")
 
     def meet(self, connection: Connection, about: About, *, node: str = "") -> None:
-        """Note a server that was connected to; a ``node`` that was asked directly knows its name best."""
+        """Remember the display name and the timeline of a connection's server; a ``node`` name takes precedence."""
         place = connection.place if self.by_host else about.address or connection.place
         self.known[about.server] = Server(node or self.name(about.server, place), about.timeline)
 
     def name(self, server: str, otherwise: str) -> str:
-        """Return what people call a server."""
+        """Return the display name of the server with this identity, or ``otherwise`` if it is unknown."""
         return self.known[server].name if server in self.known else otherwise
 
     def note_role(self, probe: RoleProbe) -> list[str]:
-        """Remember a node's role; return the primaries if that makes two of them."""
+        """Remember a node's role; return the primaries' names if this probe has found a second one, else []."""
         before = len(self._primary_since)
         self.roles[probe.node] = probe.role
         if probe.role == "primary":
@@ -54,11 +54,11 @@ class Servers:
         return list(self._primary_since) if before <= 1 < len(self._primary_since) else []
 
     def note_refusal(self, t: float, error: str) -> None:
-        """Remember that a server itself said no."""
+        """Remember the time and the error of the last write that a server itself refused."""
         self._refusal = t, error
 
     def explain(self, began: float, primary: str) -> list[str]:
-        """Return what is known of the cause of an outage that has ended, and forget what commits waited for.
+        """Return a line on the cause of the outage that ``began`` then, if it is known; clear the stored wait event.
 
         ``primary`` took the writes before the outage.
         """

@@ -60,7 +60,7 @@ class Screen(Protocol):
     """Where people read along."""
 
     def say(self, line: str) -> None:
-        """Print a line that stays."""
+        """Print a permanent line, unlike the status line, which is overwritten."""
         ...
 
     def show(self, status: str) -> None:
@@ -151,7 +151,7 @@ class Session:
         self._telling = asyncio.Lock()
 
     def _served(self, server: str) -> None:
-        """Note which server committed a write; on a change, schedule a report in case no outage reports it."""
+        """Note which server committed a write; if it is a new one, schedule a message about the new primary."""
         if server != self._writes_to:
             self._writes_to, self.disturbed_at = server, time.monotonic()
             if self._told:
@@ -208,6 +208,7 @@ class Session:
             raise result
 
     def _run_application(self) -> AbstractAsyncContextManager[None]:
+        """Return a context in which the user's application runs and reports its attempts; a no-op without one."""
         options = self.options
         if options.application is None:
             return nullcontext()
@@ -382,17 +383,17 @@ class Session:
             if now - clock >= CLOCK_EVERY_S:
                 clock = now
                 self._keep(Clock(now, time.time()))
-            known = self.outages.known_until(now)
-            calm = known - self.failed_at >= STABLE_S and self.outages.since is None
+            settled_until = self.outages.known_until(now)
+            calm = settled_until - self.failed_at >= STABLE_S and self.outages.since is None
             if calm and not self.options.read_only and now - fold >= FOLD_EVERY_S:
                 fold = now
                 old = self.outages.settled - int(FOLD_AGE_S * self.options.rate)
                 await asked(self.visit.connections, self.visit.table.fold(old), Deadline(FIRST_S))
-            whole = not self.stale() or now - self.failed_at > READS_S
-            if calm and whole and self.application.current is None and not self.options.command:
+            have_reads_settled = not self.stale() or now - self.failed_at > READS_S
+            if calm and have_reads_settled and self.application.current is None and not self.options.command:
                 self._note_application_outage()
                 if self.trials.is_hit:
-                    self.trials.stable(known)
+                    self.trials.stable(settled_until)
                     self.next_trial()
 
     def _note_application_outage(self) -> None:
@@ -406,7 +407,7 @@ class Session:
         return [name for name, reads in self.reads.items() if not reads.fresh]
 
     def next_trial(self) -> None:
-        """End the trial, and begin the next at the same moment: a beat that isn't answered yet belongs to that."""
+        """End the current trial (a period with one outage), and begin the next before any unanswered write."""
         now = self.outages.known_until(time.monotonic())
         self.trials.end(now)
         self.trials.begin(now, self.primary)
@@ -451,6 +452,7 @@ async def run_until[T](work: Coroutine[Any, Any, T], *ends: asyncio.Event) -> T 
 
 
 def _run_started(options: MeasureOptions, about: About) -> RunStarted:
+    """Return the event that begins the recording, with this computer's size and the software versions."""
     return RunStarted(
         time.monotonic(),
         lab=options.name,

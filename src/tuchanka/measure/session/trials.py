@@ -51,12 +51,12 @@ class Trials:
     is_interrupted: bool = False
 
     def begin(self, t: float, target: str) -> None:
-        """Begin the next trial; ``target`` is the primary."""
+        """Begin the next trial, a period with at most one outage, at the time ``t``; ``target`` is the primary."""
         self.number, self.began, self._target, self.is_hit = self.number + 1, t, target, False
         self._start(WATCHED)
 
     def hit(self, t: float, target: str, fault: str = "") -> None:
-        """Note that something happened at ``t`` that this trial is about; only the first time counts."""
+        """Record that a fault or an outage struck the primary ``target`` at ``t``; only a trial's first counts."""
         if not self.is_hit:
             self.is_hit, self._target = True, target
             name = fault or self.fault or OUTAGE
@@ -65,23 +65,23 @@ class Trials:
             self.keep(FaultInjected(t, self.number, name, self._target))
 
     def stable(self, t: float) -> None:
-        """Note that the service is back, and stays."""
+        """Record that the service has been stable again since the time ``t``."""
         self.keep(ServiceStable(t, self.number))
 
     def application_timed_out(self, t: float) -> None:
-        """Note that the application is no longer waited for."""
+        """Record that the wait for the recovery of the user's application has timed out at ``t``."""
         self.keep(ApplicationTimedOut(t, self.number))
 
     def healed(self, t: float) -> None:
-        """Note that what was done is undone."""
+        """Record that the trial's fault was undone at the time ``t``."""
         self.keep(FaultHealed(t, self.number, self._called, self._target))
 
     def counted(self, t: float, up_to: int, ranges: list[list[int]]) -> None:
-        """Note which beats are there."""
+        """Record the ``ranges`` of test write numbers that the primary has at ``t``, of those up to ``up_to``."""
         self.keep(CommitsCounted(t, self.number, self.name, self._target, up_to, ranges))
 
     def end(self, t: float, problem: str = "") -> None:
-        """End the trial."""
+        """Record the trial's end at ``t``, with any ``problem``; one without a fault counts as an observation."""
         if not self.is_hit:
             self.keep(FaultInjected(self.began, self.number, WATCHED, self._target))
             self.stable(t)
@@ -89,7 +89,7 @@ class Trials:
         self.keep(TrialEnded(t, self.number, problem, self.is_interrupted))
 
     def last_count(self, t: float, up_to: int, ranges: list[list[int]]) -> None:
-        """Note what is there in the end, for every trial."""
+        """Record the final ``ranges`` of stored test write numbers, out of those up to ``up_to``, for each trial."""
         for number in self.ended:
             self.keep(CommitsCounted(t, number, self.name, self._target, up_to, ranges))
 
@@ -99,6 +99,7 @@ class Trials:
             self.keep(RunCompleted(t))
 
     def _start(self, fault: str) -> None:
+        """Record the start of the current trial, with the name ``fault`` and the guarantees that it is judged by."""
         # Where a number is started twice, the later one counts.
         promises = PROMISES | (OF_READS if self.reads else {}) if self.writes else {"reads": "reads come back"}
         promises |= OF_NODES if self.nodes else {}

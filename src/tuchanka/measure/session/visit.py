@@ -61,11 +61,11 @@ class Visit:
 
     @property
     def asks(self) -> Connections:
-        """The connections for a question: those of the writes as long as none hangs."""
+        """The connection pool for queries: that of the test writes, or a separate one while a write hangs."""
         return self.questions if self.connections.hangs else self.connections
 
     async def open(self) -> About:
-        """Connect for the first time, patiently, and return who answered.
+        """Make the first connection, measure its round trip, and return the primary's description.
 
         Raises:
             MachineError: no server answered, or the server is read-only.
@@ -94,10 +94,9 @@ class Visit:
         return about
 
     async def make(self, user: str) -> None:
-        """Make the table; one that a DBA made is tried out.
+        """Create the test table, or try out the user's own; on failure, clean up and raise ``MachineError``.
 
-        Raises:
-            MachineError: it can't be written to.
+        ``user`` is the role, which gets a schema of its own if another role owns the usual one.
         """
         try:
             await self._make(user)
@@ -107,6 +106,10 @@ class Visit:
             raise
 
     async def _make(self, user: str) -> None:
+        """Create the test table, in a schema for the role ``user`` if need be; or test writing to the user's table.
+
+        Raise ``MachineError`` on failure, or if a publication FOR ALL TABLES would include a new table.
+        """
         if not self.table.own:
             ((name,),) = await self.do(self.table.qualification)
             self.table = replace(self.table, name=name or self.table.name)
@@ -130,7 +133,7 @@ class Visit:
             raise refused(answer, self.target.place)
 
     async def make_again(self, connection: Connection, deadline: Deadline) -> None:
-        """Make the table that a failover lost. Who takes it away where it was made, wants it gone."""
+        """Create the test table again if a failover has lost it; not on its own server, where a drop is intended."""
         if not connection.server:
             answer = await connection.ask(f"SELECT {SERVER}", deadline)
             connection.server = (answer.rows[0][0] or "") if answer.rows else self._made_on
@@ -140,7 +143,7 @@ class Visit:
                 self._made_on = connection.server
 
     async def warm_up(self, rate: float) -> float:
-        """Connect as often as the rate needs where answers take long; return the rate that can be kept."""
+        """Open enough connections for ``rate`` writes a second to a distant server; return the feasible rate."""
         needed = int(self.answers_in_s * rate) + 1
         if needed > 1:
             self.connections.is_far = True
@@ -148,18 +151,14 @@ class Visit:
         return min(rate, (UNANSWERED - 2) / max(self.answers_in_s, 1e-3)) if needed > UNANSWERED - 2 else rate
 
     async def do(self, statement: str) -> Rows:
-        """Do something that has to be done.
-
-        Raises:
-            MachineError: it wasn't.
-        """
+        """Run a statement and return its rows; raise ``MachineError`` if it fails or times out."""
         answer, connection = await asked(self.connections, statement, Deadline(FIRST_S))
         if answer.rows is None:
             raise refused(answer, connection.place if connection else self.target.place)
         return answer.rows
 
     async def count(self, seconds: float) -> list[list[int]] | None:
-        """Return the beats that are there, as a primary says that has ended its recovery; None where none says it."""
+        """Return the stored test write numbers as [first, last] ranges; None if no primary answers in ``seconds``."""
         end = time.monotonic() + seconds
         while time.monotonic() < end:
             answer, _ = await asked(self.asks, self.table.found, Deadline(min(FIRST_S, end - time.monotonic())))
@@ -169,7 +168,7 @@ class Visit:
         return None
 
     async def leave(self, seconds: float) -> bool:
-        """Take away what is ours; return whether that was done."""
+        """End this run's hanging sessions, and remove its test table or rows; false if that fails for ``seconds``."""
         end = time.monotonic() + seconds
         first, *rest = self.table.remove
         while True:
@@ -185,29 +184,29 @@ class Visit:
         return True
 
     async def close(self) -> None:
-        """Give every connection up."""
+        """Close the connections for test writes and those for queries."""
         await self.connections.close()
         await self.questions.close()
 
     async def clear(self) -> tuple[list[str], list[str]]:
-        """Take away what runs left behind that have surely ended.
+        """Remove the test tables or rows of earlier measurements that have certainly ended.
 
         Returns:
             The names of what was removed; and lines about what may belong to a run that goes on.
         """
-        removed, kept = [], []
+        removed, warnings = [], []
         for name, who, statement in await self._others():
             if owner.is_gone(who):
                 if (await self._asked(statement)).rows is not None:
                     removed.append(name)
             else:
-                kept.append(words.in_use(name, who, statement.partition(guest.LOCAL)[2]))
+                warnings.append(words.in_use(name, who, statement.partition(guest.LOCAL)[2]))
         for name in removed if self.table.own else ():
             await self._asked(guest.drop_schema(name))
-        return removed, kept
+        return removed, warnings
 
     async def _others(self) -> list[tuple[str, str, str]]:
-        """Return the traces of other runs: what it is, whose, and SQL that removes it."""
+        """Return the name, the owner and the removing SQL of each table or set of rows that other runs have left."""
         if not self.table.own:
             rows = (await self._asked(self.table.others)).rows or ()
             return [(f"the rows of {run}", run or "", self.table.forget(run or "")) for (run,) in rows]
@@ -215,9 +214,10 @@ class Visit:
         return [(name or "", who or "", guest.drop(name or "")) for name, who in rows if name != self.table.name]
 
     async def _asked(self, statement: str) -> Answer:
+        """Run a statement within ``FIRST_S``, and return its rows or its error."""
         return (await asked(self.asks, statement, Deadline(FIRST_S)))[0]
 
 
 def refused(answer: Answer, place: str) -> MachineError:
-    """Return the error for something that a server didn't do."""
+    """Return the exception for a statement that failed on the server ``place``, with a hint for its SQLSTATE."""
     return MachineError(answer.error, where=place, hint=STATES.get(answer.state, "try the same account with psql"))

@@ -22,7 +22,7 @@ HEAD = "outage             length   refused  waiting  lost  unclear  primary (ti
 
 
 def outage(over: Over, lost: int | None, before: Server | None, after: Server | None) -> str:
-    """Return an outage in one line, under ``HEAD``."""
+    """Return the table row for an ended outage: its times, ``lost`` and unanswered commits, and the primaries."""
     times = f"{clock(over.outage.began)}-{clock(over.back)}"
     return (
         f"{times}  {brief(over.away_s):<7}  {brief(over.waits.refused_s):<7}  {brief(over.waiting_s):<7}  "
@@ -31,7 +31,7 @@ def outage(over: Over, lost: int | None, before: Server | None, after: Server | 
 
 
 def moved(before: Server | None, after: Server | None) -> str:
-    """Return who was primary before and after."""
+    """Return "OLD > NEW" for a change of the primary or its timeline, or only the primary if nothing changed."""
     old, new = (str(server or "?") for server in (before, after))
     if before and after and before.name == after.name and before.timeline == after.timeline:
         return new
@@ -39,52 +39,53 @@ def moved(before: Server | None, after: Server | None) -> str:
 
 
 def in_use(name: str, who: str, statement: str) -> str:
-    """Return that a table was left alone, and how to remove it."""
+    """Return the message that another run's table or rows were left alone, with the SQL that removes them."""
     return f"{name} may be in use by {who or 'an earlier release'}; when that has ended, {REMEDY}{statement}"
 
 
 def measures(rate: float, table: str, about: About, *, own: bool) -> str:
-    """Return what is done, and where."""
+    """Return the opening line with the write rate and the table; ``own``: the table is ours, and not the user's."""
     return f"{rate:g} writes/s to {table} in {about.database}; {'' if own else 'rows '}removed at the end"
 
 
 def still_there(table: Table, conninfo: str) -> str:
-    """Return that something was left in the database, and what removes it."""
+    """Return the message that the test table or its rows were not removed, with the command that removes them."""
     what = table.name if table.own else f"what this wrote to {table.name}"
     return _removable(what, conninfo, () if table.own else ("--table", table.name))
 
 
 def work_still_there(table: str, conninfo: str) -> str:
-    """Return the same of the table that transactions had."""
+    """Return the message that the workload's table was not removed, with the command that removes it."""
     return _removable(table, conninfo, ())
 
 
 def _removable(what: str, conninfo: str, given: tuple[str, ...]) -> str:
+    """Return the message that ``what`` was not removed, with a ``--clean`` command that has the options ``given``."""
     remedy = shlex.join(["tuchanka", "measure", conninfo, "--clean", *given])
     return f"{what} was not removed; {REMEDY}{remedy}"
 
 
 def still_waits(what: str, why: str, seconds: float, hint: str) -> str:
-    """Say what keeps a round from going on, and how it ends."""
+    """Return the message that a round is waiting for ``what``, with its time limit, the cause and any hint."""
     limit = f"{seconds / 60:.0f} minutes" if seconds >= 120 else f"{seconds:g} s"
     return f"waiting for {what}, for {limit} at most: {why}{'; ' if hint else ''}{hint}"
 
 
 def application_back(outage: ApplicationOutage) -> str:
-    """Return that an outage of the application has ended."""
+    """Return the line that reports the end and the length of an outage of the user's application."""
     over = outage.over or outage.began
     return f"{clock(over)}  the application is back after {brief(over - outage.began)}"
 
 
 def application_status(watch: ApplicationWatch, now: float) -> str:
-    """Return how the application is just now, in a few words."""
+    """Return a few words for the status line: the user's application is down, ok or starting."""
     if watch.current and watch.current.over is None:
         return f"application down for {brief(now - watch.current.began)}"
     return "application ok" if watch.has_succeeded else "application starting"
 
 
 def still_broken(name: str, error: str) -> str:
-    """Return, as the last word, that what the command did wasn't taken back."""
+    """Return the final warning that the fault remains, because the ``--heal`` command ``name`` kept failing."""
     return (
         f"NOT REPAIRED: the effect of --run remains, because --heal failed each time: {error}. Run it by hand: "
         f"{name} …"
@@ -92,24 +93,29 @@ def still_broken(name: str, error: str) -> str:
 
 
 def first(write: Write) -> str:
-    """Return what came of the first write."""
+    """Return the line that reports the outcome of the measurement's first test write."""
     if write.outcome == "acknowledged":
         return f"{clock(write.t)}  the first write was acknowledged after {brief(write.t - write.sent)}"
     return f"{clock(write.t)}  the first write was not acknowledged: {write.error}"
 
 
 def status(commits: Commits, since: float | None, now: float, application: ApplicationWatch | None = None) -> str:
-    """Return how it is just now, in one line."""
+    """Return the status line: the length of an outage that goes on ``since`` then, or latency and write counts."""
     begin = f"{clock(now)}  " + (f"{application_status(application, now)}; " if application else "")
     if since is not None:
         return f"{begin}no write for {brief(now - since)}: {commits.error}"
-    counts = ", ".join(f"{number:,} {OUTCOMES.get(one, one)}" for one, number in sorted(commits.outcomes.items()))
+    counts = ", ".join(
+        f"{number:,} {OUTCOMES.get(outcome, outcome)}" for outcome, number in sorted(commits.outcomes.items())
+    )
     median = commits.median_s
     return f"{begin}{'' if median is None else f'answered in {brief(median)}; '}{counts}"
 
 
 def away_at_the_end(seconds: float, waits_for: str, wait_s: float) -> str:
-    """Return that it ends in the middle of an outage."""
+    """Return the message for a measurement that ends ``seconds`` into an outage, and waits ``wait_s`` for a primary.
+
+    ``waits_for`` is the wait event of the hanging commits, or empty.
+    """
     why = f" (commits wait {WAITS.get(waits_for, waits_for)})" if waits_for else ""
     return (
         f"no write for {brief(seconds)} so far{why}; "
@@ -120,39 +126,43 @@ def away_at_the_end(seconds: float, waits_for: str, wait_s: float) -> str:
 def summary(
     commits: Commits, overs: list[Over], reads: dict[str, Reads], *, still_away: bool, counted: bool, wrote: bool
 ) -> list[str]:
-    """Return what it all came to."""
-    away = [over.away_s for over in overs]
-    outages = f"{len(away) or 'no'} outage{'' if len(away) == 1 else 's'}"
-    outages += f", {brief(sum(away))} in all, the longest {brief(max(away))}" if away else ""
-    outages += "; another one is not over" if still_away and away else ""
+    """Return the measurement's closing lines: outages and latency, lost commits, and each read endpoint.
+
+    ``overs`` are the ended outages, and ``still_away`` says that another goes on. ``wrote``: test writes were made.
+    ``counted``: they were compared with the primary at the end.
+    """
+    lengths = [over.away_s for over in overs]
+    outages = f"{len(lengths) or 'no'} outage{'' if len(lengths) == 1 else 's'}"
+    outages += f", {brief(sum(lengths))} in all, the longest {brief(max(lengths))}" if lengths else ""
+    outages += "; another one is not over" if still_away and lengths else ""
     median = commits.median_s
     return [
-        ("an outage that is not over" if still_away and not away else outages)
+        ("an outage that is not over" if still_away and not lengths else outages)
         + ("" if median is None else f"; answered in {brief(median)}, at most {brief(commits.longest_s)}"),
         *([_fate(commits, counted=counted)] if wrote else []),
         *(
-            f"reads through {name}: {brief(one.oldest_s)} old at most, {one.back:,} went back, {one.failed:,} failed"
-            for name, one in reads.items()
+            f"reads through {name}: {brief(got.oldest_s)} old at most, {got.back:,} went back, {got.failed:,} failed"
+            for name, got in reads.items()
         ),
     ]
 
 
 def _fate(commits: Commits, *, counted: bool) -> str:
-    """Return what became of the commits."""
+    """Return a phrase with the lost and the failed commits; unless they were ``counted``, the loss is unknown."""
     outcomes = commits.outcomes
-    others = "".join(f"; {outcomes[one]:,} {word}" for one, word in OUTCOMES.items() if outcomes[one])
+    others = "".join(f"; {outcomes[outcome]:,} {word}" for outcome, word in OUTCOMES.items() if outcomes[outcome])
     if not counted:
         return f"loss unknown: no primary could be queried{others}"
     return f"{length(commits.lost):,} of {outcomes['acknowledged']:,} acknowledged commits lost{others}"
 
 
 def command_name(command: str) -> str:
-    """Return what a command is called: its program and the first plain word, for others may be secret."""
+    """Return a shell command's display name: its program and first plain word, since the rest may be secret."""
     try:
-        said = shlex.split(command)
+        tokens = shlex.split(command)
     except ValueError:
-        said = command.split()
-    program, *others = [word for word in said if "=" not in word and not word.startswith("-")] or ["the command"]
+        tokens = command.split()
+    program, *others = [word for word in tokens if "=" not in word and not word.startswith("-")] or ["the command"]
     return " ".join([program.rpartition("/")[2], *[word for word in others if word.isalpha()][:1]])
 
 
@@ -174,9 +184,9 @@ def brief(seconds: float) -> str:
 
 
 def transactions(found: TransactionsJudged) -> Iterator[str]:
-    """Say whether transactions saw what their isolation promises, and if not, who shows it."""
+    """Yield the lines of the verdict on the workload's isolation level, with an example of each anomaly."""
     for line in verdict_lines(found):
         yield from folded(line)
-    for one in found.anomalies:
-        yield from folded(f"{one['words']} ({one['name']}{often(one['times'])})")
-        yield from (f"  {line}" for line in Example(one["who"], one["after"], one["more"]).lines())
+    for anomaly in found.anomalies:
+        yield from folded(f"{anomaly['words']} ({anomaly['name']}{often(anomaly['times'])})")
+        yield from (f"  {line}" for line in Example(anomaly["who"], anomaly["after"], anomaly["more"]).lines())
