@@ -125,7 +125,7 @@ class TrialRecord:
 
     @property
     def own(self) -> Watched:
-        """What the heartbeat says of the trial's instance."""
+        """The test writes, reads and role probes of the instance that the trial is about."""
         return self.watched[0] if self.watched else Watched(self.started.instance)
 
     @property
@@ -140,7 +140,7 @@ class TrialRecord:
 
     @property
     def end(self) -> float:
-        """When the trial ended."""
+        """When the trial ended; infinite if it has not."""
         return self.ended.t if self.ended else math.inf
 
     @property
@@ -176,9 +176,10 @@ def trial_records(events: Iterable[Event]) -> tuple[TrialRecord, ...]:
 
 
 def _find_measured_losses(every: tuple[Event, ...]) -> tuple[Loss, ...] | None:
-    """Return the losses of a measurement; None for a campaign, in which each trial has a heartbeat of its own.
+    """Return the lost commits over a whole run of ``tuchanka measure``; ``None`` for a lab's fault campaign.
 
-    The trials of a measurement share one heartbeat, so a failover can lose commits of an earlier trial.
+    The trials of such a run share one series of test writes, so a failover can lose commits of an earlier trial. In a
+    campaign, each trial has its own series.
     """
     if not any(isinstance(event, RunStarted) and not event.provider for event in every):
         return None
@@ -193,28 +194,34 @@ class _Beats:
     """All events by kind, instance and time: a campaign of hundreds of trials has millions of them."""
 
     def __init__(self, every: Iterable[Event]) -> None:
-        found: dict[tuple[type[Event], str | None], list[Event]] = defaultdict(list)
-        for one in every:
-            found[type(one), getattr(one, "instance", None)].append(one)
-        self._sorted = {key: sorted(events, key=_due) for key, events in found.items()}
+        """Index the events by type and instance, each list sorted by the time at which they were due."""
+        groups: dict[tuple[type[Event], str | None], list[Event]] = defaultdict(list)
+        for event in every:
+            groups[type(event), getattr(event, "instance", None)].append(event)
+        self._sorted = {key: sorted(events, key=_due) for key, events in groups.items()}
 
     def during[E: Event](self, kind: type[E], instance: str, begin: float, end: float) -> list[E]:
-        """Return the events of a kind that were due then, and are of the instance or of none."""
+        """Return the events of a kind that were due from ``begin`` to ``end``, of this instance or of none."""
         both = (self._sorted.get((kind, name), []) for name in (instance, None))
-        return [one for events in both for one in _between(events, begin, end) if isinstance(one, kind)]
+        return [event for events in both for event in _between(events, begin, end) if isinstance(event, kind)]
 
 
 def _due(event: Event) -> float:
+    """Return when an event was scheduled, or else when it happened."""
     due: float = getattr(event, "due", event.t)
     return due
 
 
 def _between(events: list[Event], begin: float, end: float) -> list[Event]:
+    """Return those of the sorted events that were due from ``begin`` to ``end``, inclusive."""
     return events[bisect_left(events, begin, key=_due) : bisect_right(events, end, key=_due)]
 
 
 def _record(every: _Beats, numbered: list[Event], losses: tuple[Loss, ...] | None) -> TrialRecord:
-    """Return a trial's record from the events with its number, and from the beats that were due meanwhile."""
+    """Return a trial's record from the events ``numbered`` for it, and the probes in ``every`` that fell within it.
+
+    ``losses`` are the whole run's lost commits; with ``None``, they are found from this trial's writes.
+    """
     started = next(event for event in numbered if isinstance(event, TrialStarted))
     trial = TrialRecord(started, events=tuple(sorted(numbered, key=lambda event: event.t)))
     ended = trial.select(TrialEnded)

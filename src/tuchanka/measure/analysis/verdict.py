@@ -84,7 +84,7 @@ class ServiceFigures:
 
     @property
     def noticed_late(self) -> str:
-        """Return how long writes were away by themselves, in words, where clients wrote on long after the fault."""
+        """A phrase with the outage's own length, if writes began to fail only long after the fault; else ""."""
         if self.reaction_s is None or self.away_s is None or self.reaction_s - self.away_s < LATE_S:
             return ""
         return f"{self.away_s:.1f} s from the first failed write"
@@ -181,12 +181,12 @@ class Verdict:
 
     @property
     def predicted_s(self) -> float | None:
-        """The predicted reaction; None where nothing was predicted."""
+        """The predicted seconds from the fault until writes resume; None if nothing was predicted."""
         return sum(self.predicted.values()) if self.predicted else None
 
 
 def judge(events: Iterable[Event], rules: Sequence[EventRule] = ()) -> tuple[Verdict, ...]:
-    """Return the verdict on every trial of a history, in the order they started.
+    """Return the verdict on every fault trial of a recorded run, in the order they started.
 
     ``rules`` say what the journals' lines mean; without them no phase is known from a journal.
     """
@@ -196,26 +196,31 @@ def judge(events: Iterable[Event], rules: Sequence[EventRule] = ()) -> tuple[Ver
 def judge_trial(
     trial: TrialRecord, rules: Sequence[EventRule] = (), examiners: Sequence[Examiner] = EXAMINERS
 ) -> Verdict:
-    """Return the verdict on one trial."""
+    """Return one trial's outage times, lost commits, checks and result.
+
+    ``rules`` interpret the nodes' journals, and ``examiners`` check the cluster's promises.
+    """
     trial = replace(trial, fencings=_fencings(trial, rules) if rules else None)
-    started, injected, own = trial.started, trial.injected, trial.own
-    ours = caused(trial)
-    last = ours[-1] if ours else None
-    through = reads(trial, last)
-    again = None if injected is None else redundancy(own, injected)
+    started, injected, instance = trial.started, trial.injected, trial.own
+    write_outages = caused(trial)
+    last = write_outages[-1] if write_outages else None
+    vip_reads = reads(trial, last)
+    redundant = None if injected is None else redundancy(instance, injected)
     checks = examine(trial, examiners)
-    service = _service(trial, ours, through)
+    service = _service(trial, write_outages, vip_reads)
     is_observed = trial.is_complete and injected is not None
     verdict = Verdict(
         subject=Subject(
             started.trial, started.cluster, started.instance, started.fault, started.target, started.target_role
         ),
         service=service,
-        commits=_commits(own),
+        commits=_commits(instance),
         safety=_safety(trial),
-        restoration=_restoration(trial, again),
+        restoration=_restoration(trial, redundant),
         recording=Recording(len(trial.late), blind_s(trial)),
-        anatomy=anatomy(trial, rules, *away(trial, ours), _read_back(through), again.back if again else None),
+        anatomy=anatomy(
+            trial, rules, *away(trial, write_outages), _read_back(vip_reads), redundant.back if redundant else None
+        ),
         predicted=dict(started.predicted),
         recovery=measure_recovery(trial),
         load=load_figures(trial),
@@ -226,9 +231,9 @@ def judge_trial(
         problems=tuple(_problems(trial, checks)),
         result=_classify(trial, checks),
         is_complete=trial.is_complete,
-        write_outage_s=_rate_outage(service.reaction_s, is_open=bool(ours), is_observed=is_observed),
+        write_outage_s=_rate_outage(service.reaction_s, is_open=bool(write_outages), is_observed=is_observed),
         read_outage_s=_rate_outage(
-            service.read_reaction_s, is_open=service.reads_lost, is_observed=is_observed and bool(through)
+            service.read_reaction_s, is_open=service.reads_lost, is_observed=is_observed and bool(vip_reads)
         ),
     )
     return verdict if trial.is_complete else _keep_observed(verdict)
@@ -247,14 +252,17 @@ def _classify(trial: TrialRecord, checks: tuple[CheckResult, ...]) -> Result:
 
 
 def _rate_outage(reaction_s: float | None, *, is_open: bool, is_observed: bool) -> float | None:
-    """Return the reaction. Without one: None unless all was observed, infinity if an outage is open, else 0."""
+    """Return an outage's length in seconds: ``reaction_s``, the time until the service was back, if that is known.
+
+    Otherwise it is None unless the whole trial was observed, infinite if the outage never ended, and 0 without one.
+    """
     if reaction_s is not None or not is_observed:
         return reaction_s
     return math.inf if is_open else 0.0
 
 
 def _keep_observed(verdict: Verdict) -> Verdict:
-    """Return an incomplete trial's verdict in which harm that wasn't seen is unknown, as is the end of an outage."""
+    """Return an incomplete trial's verdict with "no harm" turned into "unknown"; harm that was seen stays."""
     safety, recovery = verdict.safety, verdict.recovery
     return replace(
         verdict,
@@ -274,82 +282,90 @@ def _fencings(trial: TrialRecord, rules: Sequence[EventRule]) -> tuple[Fencing, 
     injected = trial.injected
     if injected is None:
         return ()
-    nodes = {node for one in trial.watched for node in one.nodes}
+    nodes = {node for instance in trial.watched for node in instance.nodes}
     lines = [line for line in trial.journal if line.t >= injected and (not nodes or line.node in nodes)]
     return fencings(lines, rules)
 
 
 def _since_fault(trial: TrialRecord) -> tuple[Fencing, ...]:
-    """Return the same with times in seconds since the fault."""
+    """Return the trial's fencings, with their times in seconds since the fault."""
     begin = trial.injected or 0.0
     return tuple(
-        replace(one, requested=one.requested - begin, ended=_since(begin, one.ended)) for one in trial.fencings or ()
+        replace(fencing, requested=fencing.requested - begin, ended=_since(begin, fencing.ended))
+        for fencing in trial.fencings or ()
     )
 
 
 def _service(trial: TrialRecord, ours: tuple[Outage, ...], through: tuple[Reads, ...]) -> ServiceFigures:
+    """Return the clients' outage figures, from the fault's write outages and each standby VIP's reads."""
     waited = waits(trial.writes, ours)
-    reads_away = {one.vip: _reads_away(trial, one) for one in through}
+    reads_away = {item.vip: _reads_away(trial, item) for item in through}
     known = [seconds for seconds in reads_away.values() if seconds is not None]
     after, later = _later(trial), later_reads(trial)
     return ServiceFigures(
         reaction_s=_since(*away(trial, ours)),
-        read_reaction_s=None if any(one.lost for one in through) else max(known, default=None),
+        read_reaction_s=None if any(item.lost for item in through) else max(known, default=None),
         outages=len(ours),
         later_outages=len(after),
         refused_s=waited.refused_s if ours else None,
         hanging_s=waited.hanging_s if ours else None,
-        reads_lost=any(one.lost for one in through),
-        failed_reads=sum(one.failed for one in through),
-        stale_reads=sum(one.stale for one in through),
-        oldest_read_s=max((one.oldest_s for one in through), default=None),
+        reads_lost=any(item.lost for item in through),
+        failed_reads=sum(item.failed for item in through),
+        stale_reads=sum(item.stale for item in through),
+        oldest_read_s=max((item.oldest_s for item in through), default=None),
         reads_back=times_back(trial.reads),
         read_reactions=reads_away,
         away_s=ours[-1].over - ours[0].began if ours and ours[-1].over is not None else None,
-        later_away_s=_longest([_since(one.began, one.over) for one in after]),
-        later_failed_reads=sum(one.failed for one in later),
-        later_stale_reads=sum(one.stale for one in later),
-        later_reads_away_s=_longest([one.away_s for one in later]),
+        later_away_s=_longest([_since(item.began, item.over) for item in after]),
+        later_failed_reads=sum(item.failed for item in later),
+        later_stale_reads=sum(item.stale for item in later),
+        later_reads_away_s=_longest([item.away_s for item in later]),
     )
 
 
 def _reads_away(trial: TrialRecord, through: Reads) -> float | None:
-    """Return how long fresh reads through a VIP were away, counted as ``away`` does; None where they never were."""
+    """Return the seconds without a fresh read through a VIP; None if there was no such time, or it never ended.
+
+    They count from the fault, or for a planned operation are the longest interruption.
+    """
     return (through.away_s or None) if trial.started.planned else _since(trial.injected, through.back)
 
 
 def _commits(own: Watched) -> CommitFigures:
-    found = commits(own)
+    """Return an instance's test writes counted by outcome, with how many were lost or survived; None if unchecked."""
+    survival = commits(own)
     return CommitFigures(
-        acknowledged=len(seqs(own, "acknowledged")) + length((one.first, one.last) for one in own.served),
-        lost=None if found is None else len(found.lost),
-        lost_ranges=() if found is None else to_ranges(found.lost),
-        uncounted=0 if found is None else found.uncounted,
+        acknowledged=len(seqs(own, "acknowledged")) + length((batch.first, batch.last) for batch in own.served),
+        lost=None if survival is None else len(survival.lost),
+        lost_ranges=() if survival is None else to_ranges(survival.lost),
+        uncounted=0 if survival is None else survival.uncounted,
         warned=len(seqs(own, "warned")),
-        warned_survived=None if found is None else len(found.warned_found),
+        warned_survived=None if survival is None else len(survival.warned_found),
         indeterminate=len(seqs(own, "indeterminate")),
-        indeterminate_survived=None if found is None else len(found.indeterminate_found),
+        indeterminate_survived=None if survival is None else len(survival.indeterminate_found),
         refused=len(seqs(own, "refused")),
-        refused_survived=None if found is None else len(found.refused_found),
+        refused_survived=None if survival is None else len(survival.refused_found),
     )
 
 
 def _safety(trial: TrialRecord) -> Safety:
-    over = None
+    """Return how close the trial came to split brain: seconds with two primaries or a shared VIP, least margin."""
+    closest = None
     if trial.injected is not None:
         moved = handovers(trial.probes, trial.stops, trial.injected)
-        over = min(moved, key=lambda one: one.margin_s, default=None)
+        closest = min(moved, key=lambda one: one.margin_s, default=None)
     shared = shared_s(tuple(holder for one in trial.watched for holder in one.holders))
     return Safety(
         dual_primary_s=dual_primary_s(trial.probes),
-        margin_s=over.margin_s if over else None,
-        margin_least_s=over.least_s if over else None,
-        margin_most_s=over.most_s if over else None,
+        margin_s=closest.margin_s if closest else None,
+        margin_least_s=closest.least_s if closest else None,
+        margin_most_s=closest.most_s if closest else None,
         vip_shared_s=max(shared.values(), default=None),
     )
 
 
 def _restoration(trial: TrialRecord, again: Redundancy | None) -> Restoration:
+    """Return how long the restore and the return of redundancy (``again``) took, and the time without a standby."""
     restore, rejoin = trial.restore, trial.find_first(RejoinAwaited)
     healthy = next((t for t in trial.healthy if restore and t >= restore.t), None)
     commits = [(write.t, write.t) for write in trial.own.writes if write.outcome in {"acknowledged", "warned"}]
@@ -375,21 +391,21 @@ def _problems(trial: TrialRecord, checks: tuple[CheckResult, ...]) -> Iterator[s
 
 
 def _read_back(through: tuple[Reads, ...]) -> float | None:
-    """Return the worst over the VIPs; None where no read was bad, or one VIP never had a fresh read again."""
-    if any(one.lost for one in through):
+    """Return when fresh reads had resumed through all standby VIPs; None if none failed, or one never resumed."""
+    if any(vip_reads.lost for vip_reads in through):
         return None
-    return max((one.back for one in through if one.back is not None), default=None)
+    return max((vip_reads.back for vip_reads in through if vip_reads.back is not None), default=None)
 
 
 def _later(trial: TrialRecord) -> tuple[Outage, ...]:
-    """Return the outages that began after the service was stable, while the cluster was repaired."""
+    """Return the write outages that began after the service was stable again, while the cluster was repaired."""
     if trial.stable is None:
         return ()
-    return tuple(one for one in outages(trial.writes) if one.began > trial.stable)
+    return tuple(outage for outage in outages(trial.writes) if outage.began > trial.stable)
 
 
 def _longest(seconds: Sequence[float | None]) -> float | None:
-    """Return the longest of several times away; None where one of them didn't end."""
+    """Return the longest of these durations, or 0 for none; None if one is None, because that outage didn't end."""
     return None if None in seconds else max(filter(None, seconds), default=0.0)
 
 
@@ -437,34 +453,42 @@ def is_off(predicted_s: float | None, measured_s: float | None) -> bool:
 
 
 def sum_phases(verdicts: Iterable[Verdict]) -> tuple[AnatomySum, ...]:
-    """Return the anatomy of every cluster, fault and role, in the order of their first trials."""
+    """Return the median durations of the failover phases for each cluster, fault and role, in order of appearance."""
     groups: dict[tuple[str, str, str], list[Verdict]] = defaultdict(list)
-    for one in verdicts:
-        groups[one.subject.cluster, one.subject.fault, one.subject.target_role].append(one)
-    return tuple(_group(*key, own) for key, own in groups.items())
+    for verdict in verdicts:
+        groups[verdict.subject.cluster, verdict.subject.fault, verdict.subject.target_role].append(verdict)
+    return tuple(_group(*key, group) for key, group in groups.items())
 
 
 def _group(cluster: str, fault: str, role: str, own: list[Verdict]) -> AnatomySum:
-    seen = {name for one in own for name in (*one.anatomy.seconds, *one.predicted)}
-    names = [*(phase for phase in PHASES if phase in seen), *sorted(seen.difference(PHASES))]
+    """Return the median duration of each failover phase over ``own``, the verdicts on one cluster, fault and role."""
+    phase_names = {name for verdict in own for name in (*verdict.anatomy.seconds, *verdict.predicted)}
+    names = [*(phase for phase in PHASES if phase in phase_names), *sorted(phase_names.difference(PHASES))]
     return AnatomySum(
         cluster=cluster,
         fault=fault,
         target_role=role,
         trials=len(own),
         phases=tuple(
-            _phase_sum(name, [one.anatomy.seconds.get(name) for one in own], [one.predicted.get(name) for one in own])
+            _phase_sum(
+                name,
+                [verdict.anatomy.seconds.get(name) for verdict in own],
+                [verdict.predicted.get(name) for verdict in own],
+            )
             for name in names
         ),
-        whole=_phase_sum("reaction", [one.service.reaction_s for one in own], [one.predicted_s for one in own]),
-        points_s={point: _median([one.anatomy.points.get(point) for one in own]) for point in POINTS},
+        whole=_phase_sum(
+            "reaction", [verdict.service.reaction_s for verdict in own], [verdict.predicted_s for verdict in own]
+        ),
+        points_s={point: _median([verdict.anatomy.points.get(point) for verdict in own]) for point in POINTS},
     )
 
 
 def _phase_sum(name: str, measured: list[float | None], predicted: list[float | None]) -> PhaseSum:
+    """Return a failover phase's median measured and predicted seconds over trials, and whether they disagree."""
     middle, expected = _median(measured), _median(predicted)
-    seen = sum(1 for value in measured if value is not None)
-    return PhaseSum(name, middle, expected, seen, is_off(expected, middle))
+    trial_count = sum(1 for value in measured if value is not None)
+    return PhaseSum(name, middle, expected, trial_count, is_off(expected, middle))
 
 
 def _median(values: list[float | None]) -> float | None:

@@ -55,6 +55,7 @@ class Deadline:
         self._began = 0.0
 
     async def __aenter__(self) -> None:
+        """Start counting down the time that is left; the block raises ``TimeoutError`` when it is used up."""
         self._timeout = asyncio.timeout(None)
         await self._timeout.__aenter__()
         self._next()
@@ -62,12 +63,14 @@ class Deadline:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        """Stop the countdown, and deduct the current time slice; raise ``TimeoutError`` if the time ran out."""
         if self._slice:
             self._slice.cancel()
             self.left -= min(asyncio.get_running_loop().time() - self._began, SLICE_S)
         await self._timeout.__aexit__(kind, error, trace)
 
     def _next(self) -> None:
+        """Start the timer for the next slice of the countdown, or expire the timeout if no time is left."""
         loop = asyncio.get_running_loop()
         self._began = loop.time()
         if self.left <= 0:
@@ -77,6 +80,7 @@ class Deadline:
             self._slice = loop.call_later(min(SLICE_S, self.left), self._over)
 
     def _over(self) -> None:
+        """Deduct one finished time slice, however long this process was stalled, and start the next."""
         self.left -= SLICE_S
         self._next()
 
@@ -121,7 +125,7 @@ class Answer:
 
     @property
     def outcome(self) -> Outcome:
-        """What became of a commit that got this answer."""
+        """Whether a commit with this answer was acknowledged, warned about, refused, or is indeterminate."""
         return outcome_of(answered=self.rows is not None, warning=self.warning, sent=self.sent, said_no=self.said_no)
 
 
@@ -129,7 +133,7 @@ _LOOKUPS: dict[tuple[asyncio.AbstractEventLoop, str, str], asyncio.Future[list[s
 
 
 async def addresses_of(attempt: Attempt) -> list[str]:
-    """Return where a host is now. It is asked anew each time, or a failover by DNS would never be seen."""
+    """Return a host's IP addresses, never cached, or a failover by DNS would not be seen; [""] for a socket."""
     if attempt.address or not attempt.host or attempt.host.startswith(("/", "@")):
         return [attempt.address]
     try:
@@ -144,8 +148,9 @@ async def addresses_of(attempt: Attempt) -> list[str]:
 
 
 def _look_up(attempt: Attempt) -> list[str]:
-    found = socket.getaddrinfo(attempt.host, None, type=socket.SOCK_STREAM)
-    return list(dict.fromkeys(str(one[4][0]) for one in found))
+    """Resolve the host's name to its distinct IP addresses; this blocks."""
+    entries = socket.getaddrinfo(attempt.host, None, type=socket.SOCK_STREAM)
+    return list(dict.fromkeys(str(entry[4][0]) for entry in entries))
 
 
 def _on_thread(work: Callable[[], Any]) -> asyncio.Future[Any]:
@@ -193,6 +198,7 @@ class Connection:
         pg.notice_handler = self._heed
 
     def _heed(self, notice: pq.abc.PGresult) -> None:
+        """Handle a server notice: remember a FATAL message, and collect the warnings about a commit."""
         severity = notice.error_field(pq.DiagnosticField.SEVERITY_NONLOCALIZED)
         if severity == b"FATAL":  # unasked, it comes as a notice
             self._last_words = _text(notice.error_field(pq.DiagnosticField.MESSAGE_PRIMARY)) or ""
@@ -205,9 +211,9 @@ class Connection:
             self._warnings.append(" ".join(part.decode(errors="replace") for part in parts if part))
 
     async def ask(self, statement: str, deadline: Deadline) -> Answer:
-        """Send a statement, which qualifies all names outside the catalog, and return what came in time.
+        """Send a statement, and return its rows or its error; it must qualify all names outside pg_catalog.
 
-        Where the answer is late the connection stays as it is: ``late`` goes on waiting for it.
+        After the deadline, the answer is marked ``late``. Nothing is cancelled, and ``late()`` can go on waiting.
         """
         loop = asyncio.get_running_loop()
         self._warnings.clear()
@@ -225,7 +231,7 @@ class Connection:
             return Answer(None, sent, error="no answer within the deadline", late=True)
 
     async def late(self) -> None:
-        """Wait for an answer that was late, or the connection's end."""
+        """Wait for the result of a statement that has missed its deadline, or the connection's end; discard it."""
         await self._answer(0.0)
 
     async def cancel(self, late: Answer, deadline: Deadline) -> Answer:
@@ -249,6 +255,7 @@ class Connection:
             request.finish()
 
     async def _answer(self, sent: float) -> Answer:
+        """Wait for the last result of the statement sent at the time ``sent``; a lost connection gives an error."""
         result: pq.abc.PGresult | None = None
         try:
             while self.pg.flush():
@@ -263,11 +270,12 @@ class Connection:
                 result = following
         except OperationalError as error:
             # Its last words say why the connection ended, but not what became of the commit.
-            said = _text(result.error_field(pq.DiagnosticField.MESSAGE_PRIMARY)) if result else self._last_words
-            return Answer(None, sent, error=_line(said or str(error)))
+            message = _text(result.error_field(pq.DiagnosticField.MESSAGE_PRIMARY)) if result else self._last_words
+            return Answer(None, sent, error=_line(message or str(error)))
         return self._read(result, sent)
 
     def _read(self, result: pq.abc.PGresult | None, sent: float) -> Answer:
+        """Convert libpq's result of a statement that was sent at the time ``sent`` into rows or an error."""
         warning = "; ".join(self._warnings)[:WORDS]
         if result is not None and result.status in GOOD:
             rows = [
@@ -276,12 +284,12 @@ class Connection:
             ]
             return Answer(rows, sent, warning=warning)
         state = _text(result.error_field(pq.DiagnosticField.SQLSTATE)) if result else ""
-        told = result.error_field(pq.DiagnosticField.MESSAGE_PRIMARY) if result else None
-        error = _text(told) or _line(self.pg.get_error_message())
+        message = result.error_field(pq.DiagnosticField.MESSAGE_PRIMARY) if result else None
+        error = _text(message) or _line(self.pg.get_error_message())
         return Answer(None, sent, said_no=rolled_back(state or ""), error=(error or "")[:WORDS], state=state or "")
 
     def alive(self) -> bool:
-        """Whether the connection is still open since its last answer; unasked, a server says only that it ends."""
+        """Say whether the idle connection is still open, without a query: any unread input means that it ends."""
         if not self.usable:
             return False
         unread = select.poll()
@@ -289,7 +297,7 @@ class Connection:
         return not unread.poll(0)
 
     def farewell(self) -> str:
-        """Return the message with which the connection was closed."""
+        """Return the FATAL message with which the server closed the connection, or a generic text."""
         with suppress(OperationalError):
             self.pg.consume_input()
             self.pg.is_busy()  # reads what has come
@@ -301,7 +309,7 @@ class Connection:
         return self.pg.status == pq.ConnStatus.OK and self.pg.transaction_status == pq.TransactionStatus.IDLE
 
     def close(self) -> None:
-        """Give it up without waiting."""
+        """Close the connection without waiting for the server."""
         self.pg.finish()
 
 
@@ -335,6 +343,7 @@ async def connect(target: Target) -> Connection:
 
 
 async def _found(target: Target, attempt: Attempt, place: str) -> list[str]:
+    """Return a host's IP addresses within the connect timeout, or raise ``Unreachable`` for ``place``."""
     most_s = target.timeout_s or LOGIN_S
     try:
         async with Deadline(most_s):
@@ -347,18 +356,21 @@ async def _found(target: Target, attempt: Attempt, place: str) -> list[str]:
 
 
 async def _open(target: Target, attempt: Attempt, address: str, place: str) -> Connection | _Failure:
-    """Connect to one address."""
+    """Connect to one IP address of a host; on failure, return the error and what libpq would try next.
+
+    ``place`` is the host's name in messages.
+    """
     hosts = attempt.options | {"hostaddr": address}
     if "," not in "".join(hosts.values()):  # lists of unequal length are left for libpq to complain of
         hosts |= {"host": f"{attempt.host},{NO_HOST}", "hostaddr": f"{address},"}
-    told = make_conninfo(
+    conninfo = make_conninfo(
         target.conninfo,
         **hosts,
         load_balance_hosts="disable",
         target_session_attrs=attempt.attributes,
         application_name=target.options.get("application_name", APPLICATION_NAME),
     )
-    pg = pq.PGconn.connect_start(told.encode())
+    pg = pq.PGconn.connect_start(conninfo.encode())
     most_s, was_accepted = target.timeout_s or LOGIN_S, False
     try:
         step = pq.PollingStatus.WRITING if pg.status != pq.ConnStatus.BAD else pq.PollingStatus.FAILED
@@ -404,7 +416,7 @@ def _text(value: bytes | None) -> str | None:
 
 
 def _line(told: str) -> str:
-    """Return the line of libpq's words that says the most."""
+    """Return the most useful line of libpq's error text ``told``, shortened: the server's message, or the first."""
     told = told.removeprefix("consuming input failed: ")
     lines = [_PREFIX.sub("", line.strip()) for line in told.splitlines() if line.strip()]
     return next((line for line in lines if _SERVER_SAID.match(line)), lines[0] if lines else "the connection broke")[

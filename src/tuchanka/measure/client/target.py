@@ -39,7 +39,7 @@ class Attempt:
 
     @property
     def options(self) -> dict[str, str]:
-        """What leads libpq to this host alone; an empty value takes the place of a list, too."""
+        """The libpq options that select only this host; even an empty value overrides a list of hosts."""
         return {"host": self.host, "hostaddr": self.address, "port": self.port}
 
 
@@ -67,15 +67,17 @@ class Target:
         os.environ.setdefault("PGGSSENCMODE", "prefer")
         try:
             conninfo = to_libpq(conninfo)
-            given = {one.keyword.decode(): one for one in pq.Conninfo.parse(conninfo.encode())}
+            given = {option.keyword.decode(): option for option in pq.Conninfo.parse(conninfo.encode())}
             conninfo_to_dict(conninfo)  # a URL can encode any bytes
         except UnicodeError:
             raise InputError("isn't UTF-8", where="the connection string", hint=HINT, code="not-utf8") from None
         except (OperationalError, ProgrammingError) as error:
             raise InputError(_unreadable(str(error)), where="the connection string", hint=HINT) from None
         service = given["service"].val
-        options = {one.keyword.decode(): one.val for one in _defaults(service) if one.dispchar != b"*"}
-        options |= {name: one.val for name, one in given.items() if one.val is not None and one.dispchar != b"*"}
+        options = {option.keyword.decode(): option.val for option in _defaults(service) if option.dispchar != b"*"}
+        options |= {
+            name: option.val for name, option in given.items() if option.val is not None and option.dispchar != b"*"
+        }
         values = {name: value.decode() for name, value in options.items() if value}
         if any("@" in host[1:] for host in values.get("host", "").split(",")):
             raise InputError(
@@ -88,9 +90,9 @@ class Target:
 
     @classmethod
     def plain(cls, address: str, port: int, **account: str) -> Target:
-        """Return the way to IP addresses, in the fewest round trips; ``account`` is in libpq's words.
+        """Return a target for comma-separated IP addresses, with further libpq options in ``account``.
 
-        TLS is used wherever the server offers it. A list has the timeout of ``uri``.
+        TLS is used where the server offers it, and GSSAPI is not tried. A list of addresses gets a connect timeout.
         """
         target = cls.of(make_conninfo("sslmode=prefer gssencmode=disable", host=address, port=port, **account))
         return target.patient(PATIENCE["connect_timeout"]) if "," in address else target
@@ -103,7 +105,7 @@ class Target:
 
     @property
     def place(self) -> str:
-        """Where it leads, for people."""
+        """The hosts and ports, for messages."""
         ports = self.options.get("port", "5432").split(",")
         hosts = self.hosts
         if len(ports) != len(hosts):
@@ -111,7 +113,7 @@ class Target:
         return ",".join(map(host_and_port, hosts, ports, strict=True))
 
     def patient(self, seconds: float) -> Target:
-        """Return the same, with so much time for each host to answer, unless ``connect_timeout`` says otherwise."""
+        """Return this target with a connect timeout of ``seconds`` for each host, unless it has one already."""
         return replace(self, timeout_s=self.timeout_s or seconds)
 
     @property
@@ -132,24 +134,24 @@ class Target:
         if self.options.get("load_balance_hosts") == "random":
             random.shuffle(every)
         if wanted == "prefer-standby":
-            yield from (Attempt(one.host, one.address, one.port, "standby") for one in every)
-            yield from (Attempt(one.host, one.address, one.port, "any") for one in every)
+            yield from (Attempt(attempt.host, attempt.address, attempt.port, "standby") for attempt in every)
+            yield from (Attempt(attempt.host, attempt.address, attempt.port, "any") for attempt in every)
         else:
             yield from every
 
     def each(self) -> tuple[tuple[str, Target], ...]:
-        """Return the way to each of its hosts, whatever role it has, by its place; none where there is only one."""
+        """Return "host:port" and a target for each host, whatever its role; empty if there is only one host."""
         every = self.every()
         return every if len(every) > 1 else ()
 
     def every(self) -> tuple[tuple[str, Target], ...]:
-        """Return the way to each of its hosts, as ``each``, also where there is only one."""
+        """Return "host:port" and a target for each host of the connection string, whatever its role."""
         every = {}
-        for one in self.attempts():
-            told = make_conninfo(
-                self.conninfo, **one.options, target_session_attrs="any", load_balance_hosts="disable"
+        for attempt in self.attempts():
+            conninfo = make_conninfo(
+                self.conninfo, **attempt.options, target_session_attrs="any", load_balance_hosts="disable"
             )
-            target = replace(Target.of(told), timeout_s=self.timeout_s)
+            target = replace(Target.of(conninfo), timeout_s=self.timeout_s)
             every[target.place] = target
         return tuple(every.items())
 
@@ -162,7 +164,7 @@ def host_and_port(host: str, port: str) -> str:
 
 
 def _defaults(service: bytes | None) -> list[pq.ConninfoOption]:
-    """Return what libpq takes from the environment, and from its file for a service that is named there only."""
+    """Return libpq's default options from the environment, and from the service file's entry ``service``."""
     before = os.environ.get("PGSERVICE")
     if service is None:
         return pq.Conninfo.get_defaults()
@@ -177,16 +179,16 @@ def _defaults(service: bytes | None) -> list[pq.ConninfoOption]:
 
 
 def _each(values: list[str], number: int) -> list[str]:
-    """Return a value for each host; what doesn't fit is given as it is, for libpq to complain of."""
+    """Return a value for each of ``number`` hosts; a list of another length is repeated whole, for libpq to judge."""
     return values if len(values) == number else [",".join(values)] * number
 
 
 def _unreadable(told: str) -> str:
-    """Word libpq's complaint without what it quotes."""
+    """Return a description of libpq's parse error ``told`` that quotes nothing, as that might be a password."""
     if 'missing "="' in told:
         return "has a word without '=' (a value with a space needs quotes: password='a b')"
     quoted = re.search(r'invalid (?:connection|URI query) (?:option|parameter):? "([^"]*)"', told)
     if quoted:
-        near = get_close_matches(quoted[1], [one.keyword.decode() for one in pq.Conninfo.get_defaults()])
+        near = get_close_matches(quoted[1], [option.keyword.decode() for option in pq.Conninfo.get_defaults()])
         return "has an option that libpq doesn't know" + (f" (did you mean {near[0]}?)" if near else "")
     return "can't be read by libpq"

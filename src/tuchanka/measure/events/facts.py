@@ -91,7 +91,7 @@ class NodeFacts:
 
     @property
     def copies(self) -> Mapping[str, CopyFacts]:
-        """The copies that answered."""
+        """Instance → the state of its server on this node, for the servers that answered."""
         return self.instances or {}
 
     def encoded(self) -> dict[str, Any]:
@@ -100,5 +100,5 @@ class NodeFacts:
 
 
 def _omit_unknown(members: list[tuple[str, Any]]) -> dict[str, Any]:
-    """Return the members without those that are None, except the two for which None is an answer."""
+    """Return the fields as a dict without those that are None, except the two in which None means "there is none"."""
     return {name: value for name, value in members if value is not None or name in {"device", "limit_bytes"}}

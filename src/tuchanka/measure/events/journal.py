@@ -57,11 +57,11 @@ class Line(Protocol):
 
     @property
     def t(self) -> float:
-        """When it was written."""
+        """When the journal line was written, in seconds on a clock that all nodes share."""
 
     @property
     def node(self) -> str:
-        """Whose journal it is in."""
+        """The node whose journal has the line."""
 
     @property
     def unit(self) -> str:
@@ -69,7 +69,7 @@ class Line(Protocol):
 
     @property
     def message(self) -> str:
-        """The text."""
+        """The text of the journal line."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,37 +103,45 @@ class Fencing:
 
     @property
     def seconds(self) -> float | None:
-        """How long it took; None while it goes on."""
+        """How long the fencing took; None while it goes on."""
         return None if self.ended is None else self.ended - self.requested
 
     @property
     def itself(self) -> bool:
-        """Whether the node reset itself, because no other could: no node relied on the reset."""
+        """Whether the node fenced itself, because no other could; no other node has then relied on the reset."""
         return self.by == self.target
 
 
 def fencings(lines: Iterable[Line], rules: Iterable[EventRule]) -> tuple[Fencing, ...]:
-    """Return every fencing that the lines tell of, in the order of the requests.
+    """Return every fencing in the nodes' journal lines, in the order of the requests; ``rules`` parse the lines.
 
-    The node that was asked has the request and the end in its own journal; what an agent says is there, too, or on
-    another node that carried it out. Other nodes repeat the end: of those lines nothing is new.
+    The node that was asked logs the request and the result. The fence agent's messages are there, too, or on the node
+    that ran it. Other nodes only repeat the result.
     """
     known = [(rule.point, re.compile(rule.program), re.compile(rule.message)) for rule in rules if rule.point in SAID]
-    found: list[Fencing] = []
+    all_fencings: list[Fencing] = []
     wanted: dict[str, str] = {}
     for line in sorted(lines, key=lambda one: one.t):
         for point, unit, message in known:
             if unit.fullmatch(line.unit) and (match := message.search(line.message)):
-                _take(found, wanted, line, point, {name: text or "" for name, text in match.groupdict().items()})
-    return tuple(found)
+                _take(
+                    all_fencings, wanted, line, point, {name: text or "" for name, text in match.groupdict().items()}
+                )
+    return tuple(all_fencings)
 
 
 def _take(found: list[Fencing], wanted: dict[str, str], line: Line, point: str, said: dict[str, str]) -> None:
-    """Add what one line says to the latest fencing of its target that goes on."""
+    """Apply a journal line to ``found``, the fencings so far: begin a fencing, or update or end an open one.
+
+    ``point`` is the line's meaning, and ``said`` has the groups of its regular expression. ``wanted`` remembers node
+    → the program that has asked for its fencing, until the request follows.
+    """
     if point in {RESETS, ANEW}:
-        for n, one in enumerate(found):
-            if one.ended is None and one.by == line.node and (one.itself or point == ANEW):
-                found[n] = replace(one, ended=line.t, well=one.itself, how=SELF if one.itself else one.how)
+        for n, fencing in enumerate(found):
+            if fencing.ended is None and fencing.by == line.node and (fencing.itself or point == ANEW):
+                found[n] = replace(
+                    fencing, ended=line.t, well=fencing.itself, how=SELF if fencing.itself else fencing.how
+                )
         return
     target = said["target"]
     if point == WANTED and line.node == target:
@@ -149,6 +157,10 @@ def _take(found: list[Fencing], wanted: dict[str, str], line: Line, point: str, 
 
 
 def _with(one: Fencing, line: Line, point: str, said: dict[str, str]) -> Fencing:
+    """Return the fencing ``one``, updated with the device, the confirmation or the result in a journal line.
+
+    ``point`` says which of these the line reports, and ``said`` has the groups of its regular expression.
+    """
     # Once the watchdog is waited for, the agent that waits for it is no device that did it.
     if point == TOLD and said["status"] == "0" and one.how != SELF:
         return replace(one, how=said["device"])

@@ -26,6 +26,7 @@ class Event:
     t: float
 
     def __init_subclass__(cls) -> None:
+        """Register the event class under its ``kind``, so that recorded events can be parsed."""
         KINDS[cls.kind] = cls
 
     def values(self) -> dict[str, Any]:
@@ -36,7 +37,7 @@ class Event:
 
 @cache
 def _names(kind: type) -> tuple[str, ...]:
-    return tuple(one.name for one in fields(kind))
+    return tuple(member.name for member in fields(kind))
 
 
 @dataclass(frozen=True, slots=True)

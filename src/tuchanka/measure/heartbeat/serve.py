@@ -30,7 +30,7 @@ class Lines:
         self._thread.start()
 
     def put(self, line: str) -> None:
-        """Write ``line``, given without its end."""
+        """Queue a line, given without its newline, for the writing thread."""
         self._queue.put(line)
 
     def close(self, timeout_s: float) -> bool:
@@ -40,6 +40,7 @@ class Lines:
         return not self._thread.is_alive()
 
     def _write(self) -> None:
+        """Write the queued lines until ``None`` arrives; call ``broken`` if a write fails."""
         try:
             while (line := self._queue.get()) is not None:
                 left = f"{line}\n".encode()
@@ -71,7 +72,7 @@ type Work[C] = Callable[[C, Callable[[Event], None], asyncio.Event], Awaitable[N
 
 
 def serve[C](work: Work[C]) -> None:
-    """Read the configuration from the parent, and do the work."""
+    """Run ``work`` in this child process with the configuration pickled on stdin, and without libpq's variables."""
     config: C = pickle.load(sys.stdin.buffer)  # noqa: S301 - only the parent process can write to this pipe
     # The config says where to connect and how. What a DBA's shell tells libpq is meant for other servers.
     for variable in [variable for variable in os.environ if variable.startswith("PG")]:
@@ -80,6 +81,7 @@ def serve[C](work: Work[C]) -> None:
 
 
 async def _run[C](config: C, work: Work[C]) -> None:
+    """Run ``work``, printing its events as JSON lines; stop it on a signal, or when stdin or stdout closes."""
     loop = asyncio.get_running_loop()
     stop = asyncio.Event()
 

@@ -27,7 +27,10 @@ POOLED_DEADLINE = 0.5
 
 
 def streams(run: str, instance: InstanceConfig) -> Iterator[Stream]:
-    """Yield the streams of an instance. Statements are prepared: the servers share their processors with us."""
+    """Yield the periodic probes of an instance: a writer, a reader for each standby VIP, a role probe for each node.
+
+    ``run`` identifies this run's rows. Statements are prepared, because the servers share their CPUs with the probes.
+    """
 
     def find_target(address: str, attributes: str = "any", port: int = 0) -> Target:
         account = {"dbname": instance.database, "user": instance.user, "password": instance.password}

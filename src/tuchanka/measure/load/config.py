@@ -26,23 +26,23 @@ class Load:
     table_bytes: int = 0
 
     def __str__(self) -> str:
-        """Return the load as ``of`` reads it."""
+        """Return the load in the syntax of ``--load``: ``RATE:CLIENTS``, workload names, and a table size."""
         sizes = [f"{self.table_bytes // UNITS['MB']}MB"] if self.table_bytes else []
         return ",".join((f"{self.rate}:{self.clients}", *self.habits, *sizes))
 
     @classmethod
     def of(cls, text: str) -> Self:
-        """Read ``200``, ``200:8``, ``habits`` or ``200:8,batch,copy,500MB``.
+        """Parse ``--load``: ``RATE[:CLIENTS]``, named workloads ("habits"), a table size; as ``200:8,batch,500MB``.
 
         Raises:
             InputError: it is no load, or out of bounds.
         """
         words = text.split(",")
         rate, clients, table_bytes = RATE, CLIENTS, 0
-        if found := re.fullmatch(r"(\d{1,9})(?::(\d{1,9}))?", words[0]):
-            rate, clients, words = int(found[1]), int(found[2] or CLIENTS), words[1:]
-        if words[1:] and (found := re.fullmatch(r"([1-9]\d{0,8})(MB|GB)", words[-1])):
-            table_bytes, words = int(found[1]) * UNITS[found[2]], words[:-1]
+        if match := re.fullmatch(r"(\d{1,9})(?::(\d{1,9}))?", words[0]):
+            rate, clients, words = int(match[1]), int(match[2] or CLIENTS), words[1:]
+        if words[1:] and (match := re.fullmatch(r"([1-9]\d{0,8})(MB|GB)", words[-1])):
+            table_bytes, words = int(match[1]) * UNITS[match[2]], words[:-1]
         known = (DRAWN, ALL, *HABITS)
         unknown = [word for word in words if word not in known]
         if unknown or not (0 < rate <= MOST_RATE and 0 < clients <= MOST_CLIENTS):

@@ -18,19 +18,19 @@ REMOVE = f"{LOCAL}DROP SCHEMA IF EXISTS {SCHEMA} CASCADE"
 
 
 async def work(config: Config, emit: Callable[[Event], None], stop: asyncio.Event) -> None:
-    """Work until ``stop`` is set, then judge, and take everything away."""
+    """Run the transaction workload until ``stop`` is set, drop its schema, and ``emit`` the isolation verdicts."""
     target, run = Target.of(config.target), uuid.uuid4().hex[:8]
     await ask(target, f"{REMOVE}; CREATE SCHEMA {SCHEMA}")  # a trial that was killed has left its tables
     todo = Work(config.work, target, tuple(map(Target.of, config.reads)))
-    beside = Beside(todo, config.path, SCHEMA, run, owner.told(run))
+    workload = Beside(todo, config.path, SCHEMA, run, owner.told(run))
     try:
-        await beside.begin()
+        await workload.begin()
         await stop.wait()
     finally:
-        if await beside.end():
+        if await workload.end():
             await ask(target, REMOVE)
-    for found in beside.judge(config.trial, config.instance, keeps_all=config.keeps_all):
-        emit(found)
+    for verdict in workload.judge(config.trial, config.instance, keeps_all=config.keeps_all):
+        emit(verdict)
 
 
 if __name__ == "__main__":

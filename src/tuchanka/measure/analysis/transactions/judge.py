@@ -120,8 +120,8 @@ class Judge:
     def check(self, model: str) -> list[Found]:
         """Return the anomalies that a consistency model forbids, the worst first, each with its smallest example."""
         promise = MODELS[model]
-        found = [*self.plain, *cycles(self.graph, len(self.history.transactions), promise.kinds)]
-        broken = [one for one in found if one.name.removesuffix("-realtime") in promise.forbids]
+        anomalies = [*self.plain, *cycles(self.graph, len(self.history.transactions), promise.kinds)]
+        broken = [one for one in anomalies if one.name.removesuffix("-realtime") in promise.forbids]
         times = Counter(one.name for one in broken)
         examples = {
             one.name: one for one in sorted(broken, key=lambda one: (bool(one.cast), -len(one.cast)))
