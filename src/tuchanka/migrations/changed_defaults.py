@@ -126,7 +126,10 @@ class NewDefault:
 
 @lru_cache(maxsize=64)  # a folder has the same text several times
 def write_old_defaults(text: str, old_format: int) -> str:
-    """Return a topology of that format with a key wherever a default has changed since; an invalid one as it is."""
+    """Return the topology text with the old value of each omitted key whose default changed after ``old_format``.
+
+    An invalid topology is returned unchanged.
+    """
     return _write_keys(text, _find_new_defaults(text, lambda row, _: row.format > old_format))
 
 
@@ -144,16 +147,21 @@ def list_new_defaults(text: str, applied_text: str) -> tuple[NewDefault, ...]:
 
 @lru_cache(maxsize=4)
 def keep_old_defaults(text: str, applied_text: str) -> str:
-    """Return the topology ``text`` with the keys of ``list_new_defaults``."""
+    """Return the topology ``text`` with the old defaults added that the applied topology spells out and it omits."""
     return _write_keys(text, list_new_defaults(text, applied_text))
 
 
 def _write_keys(text: str, defaults: tuple[NewDefault, ...]) -> str:
+    """Return the TOML text with each of these keys set to its old default."""
     return set_keys(text, {default.path: default.old for default in defaults}) if defaults else text
 
 
 def _find_new_defaults(text: str, is_wanted: Callable[[ChangedDefault, KeyPath], bool]) -> tuple[NewDefault, ...]:
-    """Return the wanted keys whose old values change the topology, each judged with those before it in place."""
+    """Return the keys that the topology ``text`` omits, and whose changed default alters its meaning.
+
+    Only keys that ``is_wanted`` accepts count. Each is tested with the old values of the earlier keys filled in. An
+    invalid topology has none.
+    """
     try:
         document = tomllib.loads(text)
         topology = _build(document)
@@ -177,6 +185,7 @@ def _find_new_defaults(text: str, is_wanted: Callable[[ChangedDefault, KeyPath],
 
 
 def _build(document: Document) -> Topology:
+    """Return the validated topology of a parsed TOML document, which stays unchanged; or raise ``TopologyError``."""
     return build_topology(deepcopy(document), "", Path(), existing=True)
 
 
@@ -199,5 +208,6 @@ def look_up(value: object, path: KeyPath) -> object:
 
 
 def _with_value(table: Document, path: KeyPath, value: object) -> Document:
+    """Return a copy of the nested tables with ``value`` at ``path``; missing tables are created."""
     name = path[0]
     return table | {name: _with_value(table.get(name, {}), path[1:], value) if path[1:] else value}

@@ -73,7 +73,7 @@ def _read_format(folder: Path) -> int:
 
 
 def _read_files(folder: Path) -> tuple[tuple[str, str], ...]:
-    """Return the name and the text of each record that the steps can see."""
+    """Return the relative name and the text of each file in a state folder that a migration may change."""
     paths = (path for pattern in PATTERNS for path in find_paths(folder, pattern))
     names = sorted(str(path.relative_to(folder)) for path in paths if path.is_file() and path.name[0] != ".")
     texts = ((name, TextRecord(name, is_raw=True).read(folder)) for name in names)
@@ -82,7 +82,7 @@ def _read_files(folder: Path) -> tuple[tuple[str, str], ...]:
 
 @lru_cache(maxsize=4)  # each read of a record asks for the result
 def _run_steps(folder: Path, old_format: int, files: tuple[tuple[str, str], ...]) -> dict[str, str | None]:
-    """Return the changes that bring these files to the current format and revision."""
+    """Migrate a state folder's ``files`` (name, text) in memory; return name → new text, or ``None`` if deleted."""
     if old_format == FORMAT:
         return {}
     before, state = dict(files), State(folder, dict(files))
@@ -98,7 +98,7 @@ def _run_steps(folder: Path, old_format: int, files: tuple[tuple[str, str], ...]
 
 
 def _store_record(folder: Path, name: str, text: str | None) -> None:
-    """Write or delete a record; an existing file keeps its mode."""
+    """Write a file of the state folder, or delete it if ``text`` is ``None``; an existing file keeps its mode."""
     file = folder / name
     record = TextRecord(name, file.stat().st_mode & 0o777 if file.exists() else 0o644, is_raw=True)
     if text is None:

@@ -11,11 +11,11 @@ SWITCHES = (
 
 
 def remove_helper_switches(text: str) -> str:
-    """Return a topology without the switches: stock if all of them were off, and otherwise with all helpers.
+    """Return the topology without the former switches in ``[helpers]``, one for each of tuchanka's cluster add-ons.
 
-    A cluster with only some helpers must not become stock. To ``apply`` it looks outdated, and an update changes the
-    nodes' files before the CIB. That order is safe for helpers that come: the CIB then names their agents, and
-    shortens the wait for fencing, only when all nodes have them.
+    If all were off, ``stock = true`` (no add-ons) replaces them. A cluster with only some add-ons gets all: to
+    ``apply`` it looks outdated, and an update changes the nodes' files before the CIB. That order is safe for new
+    add-ons: the CIB names their agents, and shortens the wait for fencing, only when all nodes have them.
     """
     helpers = tomllib.loads(text).get("helpers", {})
     if all(helpers.get(name) is False for name in SWITCHES):

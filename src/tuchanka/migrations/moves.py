@@ -18,9 +18,10 @@ drop table if exists tuchanka_move.keyless;"""
 
 
 async def is_opened_without_marks(machine: Runner, port: int, limits: Mapping[str, int]) -> bool:
-    """Say whether a cutover has opened a subscriber whose databases were only closed, and not marked as copies.
+    """Say whether the target of a database move accepts connections to any of its databases, as after a cutover.
 
-    ``limits`` maps each database of the move to the connection limit that it has while it serves.
+    This is for old moves, which only closed their target databases by a connection limit of 0, and did not mark them
+    as copies. ``limits`` maps each database to the connection limit that it has while it serves.
     """
     names = ", ".join(literal(name) for name, limit in limits.items() if limit) or "null"
     question = f"select datname from pg_database where datconnlimit <> 0 and datname in ({names});\n"  # noqa: S608

@@ -9,7 +9,7 @@ from tuchanka.migrations.topology import rewrite_topologies
 
 
 def record_old_defaults(state: State) -> None:
-    """Write the former defaults into the stored topologies, unless lab.json names the deployment's defaults."""
+    """Write the former defaults into the stored topologies, unless lab.json shows that they have the newer ones."""
     marker = state.read_json("lab.json")
     if "defaults" not in marker:
         state.write_json("lab.json", marker | {"plain_uris": True})
@@ -17,7 +17,7 @@ def record_old_defaults(state: State) -> None:
 
 
 def add_old_defaults(text: str) -> str:
-    """Return the topology with ``through_vip`` and ``trust_subnet`` wherever these keys make a difference."""
+    """Return the topology with ``through_vip`` and ``trust_subnet`` set to their old default, true, if it matters."""
     for path in _list_missing_keys(tomllib.loads(text)):
         from tuchanka.topology.edit import set_key  # noqa: PLC0415 - most commands start sooner without tomlkit
 
@@ -37,7 +37,7 @@ def _list_missing_keys(document: dict[str, Any]) -> Iterator[tuple[str, ...]]:
 
 
 def _has_witness_subnet(document: dict[str, Any]) -> bool:
-    """Return whether the witness is in a subnet without nodes, without machines for services, and without clients."""
+    """Say whether the parsed topology's witness has a subnet without nodes, auxiliary machines or clients."""
     if "witness" not in document:
         return False
     common = document["network"]["subnet"]

@@ -17,7 +17,7 @@ TRIAL_SERVERS = re.compile(r"a data directory for PostgreSQL (\d+)")
 
 
 def convert_open_changes(state: State) -> None:
-    """Replace ``changes/open.json``, and the files from which each operation resumed, by the journal."""
+    """Merge the old files about unfinished operations in a state folder into ``changes/journal.json``."""
     entries = Entries(dict)
     _take_operations(state, entries)
     _take_apply(state, entries)
@@ -51,7 +51,7 @@ def _take_operations(state: State, entries: Entries) -> None:
 
 
 def _take_apply(state: State, entries: Entries) -> None:
-    """Move the runs of ``apply`` after the last completed run, and what they have noted, into its entry."""
+    """Move the files of unfinished ``apply`` runs out of the ``state``, into that command's entry for the journal."""
     runs: list[Any] = []
     for file in reversed(state.list("changes/[0-9]*.json")):
         if state.read_json(file)["outcome"] == "done":
@@ -72,7 +72,10 @@ def _take_apply(state: State, entries: Entries) -> None:
 
 
 def _add_report(report: OpenChange, entries: Entries) -> None:
-    """Add a report to its entry, with the state that 0.4.0 has read from the texts of its step and its holds."""
+    """Add an old-format report of an unfinished operation to that operation's entry for the journal.
+
+    Facts that the old format had only in the report's texts become fields of the entry.
+    """
     kind, _, name = report.subject.partition(" of ")
     if report.subject in UNNAMED:
         kind, name = UNNAMED[report.subject], ""

@@ -23,7 +23,7 @@ FIRST_PROFILES = UNRECORDED_PROFILES | {"fast": (400, 480, 1000, 1510, 3, 5010)}
 
 
 def complete_marker(state: State) -> None:
-    """Record the provider, and the timeouts of the profile in use under that profile's name."""
+    """Add to an old lab.json the machine provider, and the cluster's timeouts under the name of their profile."""
     profile = tomllib.loads(state.read_text("topology.toml") or "").get("profile", "steady")
     marker = state.read_json("lab.json")
     if "profile" not in marker:
@@ -35,7 +35,7 @@ def complete_marker(state: State) -> None:
 
 
 def infer_stages(state: State) -> None:
-    """Record the stages of the first labs, in which each stage ended with a snapshot of its name."""
+    """Write a missing stages.json: each lab machine's completed setup stages, from the names of its snapshots."""
     machines = state.path / "machines"
     if "stages.json" in state.files or not os.access(machines, os.R_OK):
         return

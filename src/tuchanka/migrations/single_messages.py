@@ -10,7 +10,7 @@ SINGLE_MESSAGES = frozenset(
 
 
 def replace_single_messages(text: str) -> str:
-    """Return a topology in which each receiver of single messages gets incidents instead."""
+    """Return the topology with the former per-event subscriptions of its notification receivers set to "incident"."""
     for name, receiver in tomllib.loads(text).get("notify", {}).get("receivers", {}).items():
         events = receiver.get("events", [])
         if not SINGLE_MESSAGES.isdisjoint(events):

@@ -39,16 +39,17 @@ def record_changed_defaults(state: State) -> None:
 
 
 def upgrade_applied_topology(text: str, marker: dict[str, Any]) -> str:
-    """Return the topology of a state that has this lab.json, as this version has to read it."""
+    """Return a stored topology's text without removed keys, and with its old defaults; ``marker`` is its lab.json."""
     return write_old_defaults(upgrade_topology(text), _read_format(marker))
 
 
 def _read_format(marker: dict[str, Any]) -> int:
+    """Return the state format's number from the parsed lab.json, or 0."""
     return int(marker.get("format", marker.get("version", 0)))
 
 
 def upgrade_recorded_topology(text: str) -> str:
-    """Return the topology of a recorded run as this version has to read it, by the format in its last line."""
+    """Return a recorded run's topology without removed keys, and with the defaults of the format in its last line."""
     stamp = re.search(rf"^{FORMAT_COMMENT}(\d+)\n\Z", text, re.MULTILINE)
     return write_old_defaults(upgrade_topology(text), int(stamp[1]) if stamp else 0)
 
@@ -59,7 +60,10 @@ def stamp_topology(text: str) -> str:
 
 
 def rewrite_topologies(state: State, rewrite: Callable[[str], str]) -> None:
-    """Rewrite each stored topology, and the hashes by which the watchdogs' record refers to those of changes."""
+    """Apply ``rewrite`` to every topology text in a state folder, also in the records of ``apply`` runs.
+
+    watchdogs.json refers to those runs' topologies by hash, so its hashes are updated.
+    """
     for name in (name for pattern in TOPOLOGY_FILES for name in state.list(pattern)):
         if text := state.read_text(name):
             state.files[name] = rewrite(text)

@@ -26,19 +26,19 @@ for name in patch_paf paf_shortcuts paf; do rm -f "/usr/lib/ocf/resource.d/tucha
 
 
 def name_ports(pgpass: File, ports: set[int]) -> File:
-    """Return a password file as the oldest labs have it, with its lines repeated for each port. Pure."""
+    """Return a .pgpass file in its old form: a line for each port, in place of the wildcard port. Pure."""
     lines = (pgpass.content.replace("*:*:", f"*:{port}:", 1) for port in sorted(ports))
     return replace(pgpass, content="".join(lines))
 
 
 def render_source_removal(cluster: Cluster) -> str:
-    """Return the script that has a node use its own archive again, after an interrupted restore of 0.3.0. Pure."""
+    """Return the script that deletes a leftover pgBackRest setting which points a node at a foreign archive. Pure."""
     paths = (f"/etc/pgbackrest/conf.d/source-{instance.name}.conf" for instance in cluster.instances)
     return "".join(f"[ ! -e {path} ] || {{ rm {path}; sync /etc/pgbackrest/conf.d; }}\n" for path in paths)
 
 
 async def remove_old_files(topology: Topology, machine: Node) -> None:
-    """Remove what this version's programs, which the machine has just got, must not or do not use."""
+    """Delete the obsolete programs and settings of earlier versions from a machine that was just updated."""
     script = REMOVE_PATCHED_PAF + REMOVE_BUNDLES
     if topology.archive and topology.is_node(machine.name):
         script = render_source_removal(topology.cluster_of(machine.name)) + script

@@ -50,9 +50,10 @@ async def refuse_older_nodes(deployment: Deployment) -> None:
 
 
 async def prepare_start(deployment: Deployment, cluster: Cluster, away: Collection[str] = ()) -> None:
-    """Remove what 0.3.0 and earlier have put in the way of a start or a recovery, on the nodes that are not ``away``.
+    """Before a start or a recovery, fix the archive setup of outdated nodes, except those that are ``away``.
 
-    Their ``restore_command`` follows a foreign timeline, which then prevents any start.
+    A leftover pointer to a foreign archive is deleted. An old ``restore_command`` is replaced, because it follows a
+    foreign timeline, which then prevents any start.
     """
     if deployment.topology.archive and not deployment.topology.adopted:
         names = [node.name for node in cluster.nodes if node.name not in away]

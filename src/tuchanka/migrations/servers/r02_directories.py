@@ -32,6 +32,7 @@ def list_shared_directories(files: Mapping[str, File]) -> list[str]:
 
 
 async def _find_closed(deployment: Deployment, name: str) -> list[str]:
+    """Return the directories above tuchanka's shared files on machine ``name`` that only root can enter."""
     directories = list_shared_directories(machine_files(deployment.topology, name))
     argv = ["sh", "-c", CLOSED, system_of(deployment.topology).commands.find_unpackaged, *directories]
     return (await deployment.machine(name).run(argv)).stdout.splitlines()

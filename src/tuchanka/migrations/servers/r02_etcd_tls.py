@@ -116,11 +116,12 @@ async def _read_phases(machine: Node) -> list[Phase]:
 
 
 async def _has_reached(machine: Node, phase: Phase) -> bool:
-    """Say whether both the file and the running process of a member are in this phase, or in a later one."""
-    return all(PHASES.index(seen) >= PHASES.index(phase) for seen in await _read_phases(machine))
+    """Say whether an etcd member's file and process are at least at this TLS phase: "plain", "both", then "tls"."""
+    return all(PHASES.index(actual) >= PHASES.index(phase) for actual in await _read_phases(machine))
 
 
 def _voting_nodes(deployment: Deployment, cluster: Cluster) -> list[Node]:
+    """Return the cluster's database nodes that are etcd members."""
     return [
         deployment.machine(member.name) for member in members(deployment.topology, cluster) if member in cluster.nodes
     ]
@@ -221,6 +222,7 @@ async def _replace_environment(machine: Node, path: str, rendered: str) -> None:
 
 
 async def _write_and_record(machine: Node, path: str, text: str) -> None:
+    """Replace a file on the machine, and enter its digest in the machine's record of installed files."""
     await replace_file(machine, path, File(text), record_line(path, text))
 
 

@@ -6,9 +6,9 @@ from tuchanka.topology.types import Cluster, Topology
 
 
 def infer_shared_record(topology: Topology, cluster: Cluster, rendered: Mapping[str, str]) -> Mapping[str, str]:
-    """Return the shared configuration that a cluster without a record of it was given, from today's ``rendered`` one.
+    """Return the cluster-wide settings that an old cluster, which has no record of them, must have been given.
 
-    Only one value differs: with its own agent, Pacemaker gave a promotion no longer than ``busy_timeout_s``.
+    They are today's ``rendered`` settings, except for the promote timeout of tuchanka's own Pacemaker agent.
     """
     if cluster.stack != "pacemaker" or topology.helpers.stock:
         return rendered

@@ -20,7 +20,10 @@ def keep_known_keys(rendered: str, present: str) -> str:
 
 
 async def put_pair_settings(node: Node, files: Mapping[str, File]) -> dict[str, File]:
-    """Write the pairs' settings among ``files`` with only the keys that the node has now; return the other files."""
+    """Write the pair-keeper settings among ``files`` without keys that the node's file lacks; return the rest.
+
+    An outdated pair-keeper does not start with a key that it does not know.
+    """
     others = dict(files)
     for path in (path for path in files if path.startswith(f"{SETTINGS}/")):
         if present := (await node.run(["sh", "-c", '[ ! -e "$0" ] || cat "$0"', path])).stdout:
