@@ -98,7 +98,7 @@ async def serve(address: str, port: int, context: ssl.SSLContext, methods: Seque
 
 
 def is_local(address: str) -> bool:
-    """Say whether a socket can take the address."""
+    """Say whether this machine has the IP address, by binding a socket to it."""
     with socket.socket() as probe, suppress(OSError):
         probe.bind((address, 0))
         return True
@@ -106,7 +106,11 @@ def is_local(address: str) -> bool:
 
 
 async def main(addresses: str, port: str, authority: str, *methods: str) -> None:
-    """Serve until the unit is stopped."""
+    """Relay HTTP and HTTPS on the comma-separated ``addresses`` to Patroni's REST API, until the unit is stopped.
+
+    ``authority`` is the CA file for Patroni's certificate. If ``methods`` are given, only they may be used without
+    TLS.
+    """
     context = ssl.create_default_context(cafile=authority)
     await asyncio.gather(*(serve(address, int(port), context, methods) for address in addresses.split(",")))
 

@@ -45,6 +45,7 @@ primary, or streams and has replayed everything that the primary has.</longdesc>
 
 
 def _query_server(query: str) -> str:
+    """Return the local server's answer to a query; empty after an error or a timeout."""
     argv = ["timeout", "3", "setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", "psql", "-XAtq"]
     argv += ["-h", os.environ["OCF_RESKEY_socket"], "-p", os.environ["OCF_RESKEY_port"], "-d", DATABASE]
     argv += ["-c", "set default_transaction_isolation = 'read committed'"]  # a standby refuses serializable queries
@@ -64,6 +65,7 @@ def _examine_copy() -> str:
 
 
 def _update_attribute(*arguments: str) -> bool:
+    """Run attrd_updater on the resource's node attribute, and say whether it succeeded."""
     return subprocess.call(["attrd_updater", "--name", os.environ["OCF_RESKEY_attribute"], *arguments]) == 0
 
 

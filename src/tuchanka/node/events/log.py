@@ -106,7 +106,7 @@ class NodeEvent(NamedTuple):
 
     @property
     def role(self) -> Role:
-        """The role of its kind; the kind of a later release is a note."""
+        """The category of the event's kind: fault, symptom, action or note; an unknown kind is a note."""
         return KINDS[self.kind][0] if self.kind in KINDS else "note"
 
 
@@ -117,7 +117,7 @@ def list_facts(event: NodeEvent) -> dict[str, object]:
 
 
 def format_mark(event: NodeEvent) -> str:
-    """Return the line by which a program records an event."""
+    """Return the journal line ``TEXT [event: KIND MACHINE FIELD=VALUE…]``, from which the event gets recorded."""
     facts = {"time": event.time, "instance": event.instance, **list_facts(event)}
     words = " ".join(f"{name}={value}" for name, value in facts.items() if value)
     return f"{event.text} [event: {event.kind} {event.machine} {words}]"
@@ -150,7 +150,10 @@ def read_recent(path: str, most_bytes: int) -> list[NodeEvent]:
 
 
 def read_latest(path: str) -> Sequence[NodeEvent]:
-    """Return the latest events other than steps, after each copy's earlier role. An unchanged log is read once."""
+    """Return the log's latest events without failover steps, after each instance's last earlier role event.
+
+    An unchanged log is read only once.
+    """
     try:
         status = Path(path).stat()
     except FileNotFoundError:
@@ -160,6 +163,10 @@ def read_latest(path: str) -> Sequence[NodeEvent]:
 
 @lru_cache(maxsize=1)
 def _read_version(path: str, _version: tuple[int, ...]) -> Sequence[NodeEvent]:
+    """Return the log's latest events without failover steps, after each instance's last earlier role event.
+
+    ``_version`` is only the cache key: the file's modification time and size.
+    """
     events = [event for event in read_recent(path, FILE_BYTES) if event.kind != "step"]
     earlier = (event for event in events[:-LATEST_EVENTS] if event.kind in {"serving", "interrupted", "rejoined"})
     return [*{event.instance: event for event in earlier}.values(), *events[-LATEST_EVENTS:]]
@@ -178,6 +185,6 @@ def append_events(path: str, events: Sequence[NodeEvent]) -> None:
 
 
 def has_running_command(events: Sequence[NodeEvent]) -> bool:
-    """Say whether a node has recorded a command in this boot, and not its end."""
+    """Say whether a node's events show a tuchanka command that has begun since the last boot, and not ended."""
     kinds = (event.kind for event in reversed(events) if event.kind in {"command", "command-ended", "booted"})
     return next(kinds, "") == "command"

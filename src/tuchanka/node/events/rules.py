@@ -40,7 +40,10 @@ class EventRule(NamedTuple):
 def match_step(
     point: str, program: str, message: str, *, after: str = "", of: Literal["survivors", "hit", "any"] = "any"
 ) -> EventRule:
-    """Return a rule that makes no event, but marks a journal line as the step ``point`` of a failover."""
+    """Return a rule that makes no event, but marks a journal line as the step ``point`` of a failover.
+
+    The line counts only ``after`` another step, and in the journals ``of`` the surviving, the failed, or any nodes.
+    """
     return EventRule(STEP, program, message, "", point, after, of)
 
 
@@ -119,7 +122,10 @@ COMMON_RULES = (
 
 
 def name_instances(rules: Sequence[EventRule], instances: Collection[str]) -> list[EventRule]:
-    """Return a stack's rules and the common rules, for these instances and any machine."""
+    """Return the common journal rules and ``rules``, with regular expressions in place of their placeholders.
+
+    ``INSTANCE`` matches these instances, and ``TARGET`` and ``VIP`` match any word.
+    """
     names = f"(?P<instance>{'|'.join(map(re.escape, instances))})"
     return fill_names((*COMMON_RULES, *rules), {"INSTANCE": names, "TARGET": r"\S+", "VIP": r"\S+"})
 
@@ -162,9 +168,9 @@ class EventFinder:
         message, time = COLOURS.sub("", str(message)), int(entry["__REALTIME_TIMESTAMP"]) / 1e6
         step = NodeEvent(time, self._node, STEP, self._node, "", _clean_text(message), program=program)
         matches = [
-            (rule, source.groupdict("") | found.groupdict(""))
+            (rule, source.groupdict("") | hit.groupdict(""))
             for rule in self._rules
-            if (source := re.fullmatch(rule.program, program)) and (found := re.search(rule.message, message))
+            if (source := re.fullmatch(rule.program, program)) and (hit := re.search(rule.message, message))
         ]
         for rule, groups in [match for match in matches if match[0].text][:1]:
             yield from self._make_event(rule, groups, step, entry.get("_PID", ""))
@@ -172,9 +178,9 @@ class EventFinder:
             yield step
 
     def _make_event(self, rule: EventRule, groups: dict[str, str], line: NodeEvent, pid: str) -> Iterator[NodeEvent]:
-        """Yield the event for a journal line that has matched a rule with these regular expression ``groups``.
+        """Yield the event for a journal line of process ``pid`` that has matched a rule with these ``groups``.
 
-        A complaint is only remembered, with its process. A failure quotes that process's complaint of the last
+        A FATAL line (a "complaint") is only remembered. A failed start quotes its process's complaint of the last
         minute, and is no event without one.
         """
         if "failed" in groups:

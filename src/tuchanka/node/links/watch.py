@@ -56,7 +56,7 @@ class Enforcer(Generic[T]):
         start_thread(self._enforce)
 
     def want(self, state: T, *, repeat: bool) -> None:
-        """Ask the background thread to apply a state; with ``repeat`` periodically, as others may undo it."""
+        """Have the background thread apply ``state``; with ``repeat`` periodically, as others may undo it."""
         if (state, repeat) != self._wanted:
             self._wanted = state, repeat
             self._changed.set()
@@ -92,23 +92,25 @@ class LinkWatch:
         self._whole_at = time.time()
 
     def watch(self) -> NoReturn:
-        """Ping the networks forever, and pass the resulting routes, report and handover to the acting threads."""
+        """Ping the node's networks forever; other threads adjust routes, report, and move cut-off primaries."""
         prober, judge = Prober(self._settings), LinkJudge(self._settings)
         routes, roles = Enforcer("change the routes", run_script), Enforcer("hand over", self._hand_over)
         report = Enforcer("write the report of the links", self._publish)
         vip_route, device = Enforcer("keep the route of the VIPs", run_script), ""
         while True:
-            seen = prober.read_round()
-            judge.note_round(seen)
-            prober.send_pings(seen, judge)
+            readings = prober.read_round()
+            judge.note_round(readings)
+            prober.send_pings(readings, judge)
             if not judge.may_be_cut_off:
                 self._whole_at = time.time()
             if self._settings.vips:
-                device = seen.devices["client"].name if "client" in seen.devices else device
+                device = readings.devices["client"].name if "client" in readings.devices else device
                 is_up = judge.reach >= Reach.CARRIER
                 vip_route.want(render_vip_route(self._settings, device, is_up=is_up), repeat=not is_up)
             if judge.is_ready:
-                routes.want(render_routes(self._settings, seen.devices, judge.detours), repeat=bool(judge.detours))
+                routes.want(
+                    render_routes(self._settings, readings.devices, judge.detours), repeat=bool(judge.detours)
+                )
                 report.want(judge.list_links(), repeat=False)
             if judge.better_nodes is not None:
                 roles.want(judge.better_nodes, repeat=bool(judge.better_nodes))

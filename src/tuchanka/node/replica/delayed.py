@@ -26,9 +26,9 @@ async def rebuild_copy(machine: Runner, kept: KeptInstance, delay_s: int, note: 
 
 
 async def show_position(machine: Runner, kept: KeptInstance, replayed: str) -> None:
-    """Show the nodes' watches an LSN, as the name of a session.
+    """Report the ``replayed`` LSN to the cluster's nodes, as the application_name of a short session on each.
 
-    They cannot log in here: after a rotation, this copy has the old password for as long as its delay.
+    The nodes cannot log in here to ask: after a rotation, this delayed replica still has the old password.
     """
     query = f"set application_name = '{replayed}'; select pg_sleep(5)"
     await together(*(query_server(machine, kept, address, query) for address in kept.others.values()))

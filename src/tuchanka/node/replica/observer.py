@@ -56,23 +56,24 @@ class Observer:
     kept: KeptInstance
 
     async def observe(self) -> ReplicaFacts:
-        """Return the facts of this round."""
+        """Return the present state of the replica's server and data; a failed probe is returned as ``failure``."""
         try:
             return await self._add_standby_facts(await self._read_local_facts())
         except (TuchankaError, OSError) as error:
             return ReplicaFacts(self.kept.name, time.monotonic(), failure=describe_error(error))
 
     async def _read_local_facts(self) -> ReplicaFacts:
+        """Return the state of the replica's server, data and pending requests; mount its disks if it is stopped."""
         machine, name, paths = self.machine, self.kept.name, self.kept.paths
-        seen = await server.observe_server(machine, self.kept)
-        if not seen.runs:
+        server_state = await server.observe_server(machine, self.kept)
+        if not server_state.runs:
             await storage.run_as_root(machine, "mount", paths.storage)
         return ReplicaFacts(
             name,
             time.monotonic(),
             delay_s=self.settings.delay_s,
-            server=seen,
-            is_copying=not seen.runs and bool(await find_work(machine, paths)),
+            server=server_state,
+            is_copying=not server_state.runs and bool(await find_work(machine, paths)),
             data=classify_data(paths),
             request=REQUESTS.get(read_text(files.REQUEST.format(name)).strip(), ""),
             rescue=read_text(files.RESCUE),
@@ -81,15 +82,20 @@ class Observer:
         )
 
     async def _add_standby_facts(self, facts: ReplicaFacts) -> ReplicaFacts:
-        machine, kept, seen = self.machine, self.kept, facts.server
-        if not seen.in_recovery or facts.rescue or facts.is_detaching or facts.request == "force":
+        """Add to a running standby's facts whether it is outdated, has diverged, or has replaced its old data.
+
+        A delayed replica is compared with the archive's newest timeline. Old data counts as replaced once a primary
+        confirms that this copy streams.
+        """
+        machine, instance, server_state = self.machine, self.kept, facts.server
+        if not server_state.in_recovery or facts.rescue or facts.is_detaching or facts.request == "force":
             return facts
-        control = await server.read_control_file(machine, kept)
-        if server.is_outdated(seen, control):
+        control = await server.read_control_file(machine, instance)
+        if server.is_outdated(server_state, control):
             return replace(facts, is_outdated=True)
         if facts.delay_s:
-            data, (_, way) = parse_controldata(control), await read_sound_backups(machine, kept.name)
-            return replace(facts, timeline=way.timeline, has_left=has_left(way, data.timeline, data.position))
-        if seen.streams and is_present(kept.paths.old):
-            return replace(facts, is_old_replaced=await is_streaming_confirmed(machine, kept))
+            data, (_, lineage) = parse_controldata(control), await read_sound_backups(machine, instance.name)
+            return replace(facts, timeline=lineage.timeline, has_left=has_left(lineage, data.timeline, data.position))
+        if server_state.streams and is_present(instance.paths.old):
+            return replace(facts, is_old_replaced=await is_streaming_confirmed(machine, instance))
         return facts
