@@ -136,3 +136,9 @@ def test_a_required_watchdog_that_can_not_be_opened_keeps_a_standby_from_being_p
     state = seen(standby=replace(STANDBY, unwatched=unwatched))
     told = ["can't be promoted: Patroni requires a watchdog, and can't open it"]
     assert why_not(state) == why_not(state, planned=True) == told
+
+
+@pytest.mark.parametrize(("mode", "awaited"), [(True, ("b",)), ("quorum", ("b",)), ("off", ())])
+def test_the_synchronous_standbys_are_read_in_either_mode(mode: object, awaited: tuple[str, ...]):
+    race = Race(InstanceNames(INSTANCE), {"synchronous_mode": mode}, {"leader": "a", "sync_standby": "b"})
+    assert race.awaits == awaited

@@ -13,7 +13,7 @@ from tuchanka.base.advice import advise
 from tuchanka.base.findings import Finding
 from tuchanka.base.sizes import size
 from tuchanka.cluster.state import PairState
-from tuchanka.node.guard.values import barring, is_on, read_most_lag
+from tuchanka.node.guard.values import barring, is_on, is_synchronous, read_most_lag
 from tuchanka.node.postgres.controldata import lsn
 from tuchanka.stacks.patroni.names import NAMESPACE, InstanceNames
 
@@ -47,7 +47,7 @@ class Race:
     @property
     def awaits(self) -> tuple[str, ...]:
         """The synchronous standbys, which alone may be promoted; empty if Patroni has named none."""
-        if not is_on(self.config.get("synchronous_mode")) or not self.sync.get("leader"):
+        if not is_synchronous(self.config) or not self.sync.get("leader"):
             return ()
         return tuple(filter(None, str(self.sync.get("sync_standby") or "").split(",")))
 
