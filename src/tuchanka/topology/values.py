@@ -221,7 +221,7 @@ def _subnet(value: object, longest: int = 29) -> IPv4Network:
     if text.split("/")[0] != str(network.network_address):
         raise ValueError("has host bits set", f'use "{network}"')
     if not 8 <= network.prefixlen <= longest:
-        raise ValueError(f"has the prefix length {network.prefixlen}", "use a length from 8 to 29")
+        raise ValueError(f"has the prefix length {network.prefixlen}", f"use a length from 8 to {longest}")
     if network.is_loopback or network.is_multicast or network.is_reserved or network.is_link_local:
         raise ValueError("is not usable as the machines' network", 'use a private network such as "192.168.89.0/24"')
     if network.overlaps(IPv4Network("0.0.0.0/8")):
