@@ -106,7 +106,8 @@ def test_the_topology_says_where_to_connect_unless_the_user_does() -> None:
     context: Any = SimpleNamespace(
         info_name="measure", params={}, obj=Globals(topology=RECORDED / "trio.toml", command="ready")
     )
-    conninfo, nodes = with_topology(context, "books user=app", None)
+    with context.obj.resources:
+        conninfo, nodes = with_topology(context, "books user=app", None)
     assert set(conninfo.split()) == {"user=app", "host=10.77.0.105", "port=5434"}
     assert nodes == [f"db{number}=user=app host=10.77.0.1{number} port=5434" for number in (1, 2, 3)]
     assert with_topology(context, "host=proxy", None) == ("host=proxy", None)
