@@ -51,7 +51,7 @@ def spell_for_pgbouncer(name: str, value: str) -> str:
 
 
 def read_client_setting(instance: Instance, name: str, unit: str = "") -> int:
-    """Return the instance's value of one of ``CLIENT_DEFAULTS``."""
+    """Return the instance's max_connections or a tcp_keepalives value in ``unit``; a default if unset or invalid."""
     if name in instance.settings:
         with suppress(ValueError, OverflowError):  # ``check`` reports an invalid value
             return int(amount(instance.settings[name], unit, whole=True))

@@ -148,7 +148,7 @@ class Service:
         return ""
 
     def promises(self, topology: Topology, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
-        """Return check (``analysis.checks.catalogue``) → guarantee for each fault trial; none unless overridden."""
+        """Return check name → the guarantee that the service adds to each fault test; none unless overridden."""
         return {}
 
 

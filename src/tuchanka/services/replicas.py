@@ -93,8 +93,8 @@ def describe_copy(topology: Topology, instance: Instance, machine: str) -> KeptI
 def render_watch(topology: Topology, node: str, units: Mapping[str, str]) -> dict[str, File]:
     """Return path → file of a node's replica-watch, the service that compares read-only replicas with the primary.
 
-    ``units`` maps the failover manager's unit files to systemctl patterns. They get a drop-in that keeps them from
-    starting once a promoted replica has superseded the cluster.
+    ``units`` maps the failover manager's unit files to systemctl patterns. Unless all replicas are delayed, a drop-in
+    keeps these units from starting once a replica has taken the node's place.
     """
     cluster = topology.cluster_of(node)
     if not cluster.replicas:

@@ -162,7 +162,7 @@ def serves(archive: Archive, cluster: Cluster, node: str) -> bool:
 
 
 def _server(cluster: Cluster, node: str) -> list[str]:
-    """Return the settings of the server: it lets in the other nodes of each instance, by their certificates."""
+    """Return the options of a node's pgBackRest TLS server, which admits its instances' peers by certificate."""
     others: dict[str, list[str]] = {}
     for instance in archived_here(cluster, node):
         for name in instance.nodes:

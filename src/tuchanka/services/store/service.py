@@ -154,7 +154,7 @@ class StoreService(HostedService):
         return "systemctl try-reload-or-restart nginx"
 
     def check(self, topology: Topology, machine: str) -> str:
-        """Return a script that looks at every server, and asks the store as a node does."""
+        """Return the command that prints the S3 store's problems: stopped units, a failing request, a full disk."""
         return f"{PROGRAM} check"
 
 

@@ -149,7 +149,10 @@ class ZabbixAgents(Service):
         return any(ZABBIX in machine.runs for machine in topology.services)
 
     def packages(self) -> tuple[str, ...]:
-        """Return what nodes and the witness need; the image of the machines for services has it with the server."""
+        """Return the label of the Zabbix agent's package, for the nodes and the witness.
+
+        The lab image of the service machines has the agent together with the server.
+        """
         return ("Zabbix agent",)
 
     def secrets(self, topology: Topology) -> tuple[str, ...]:
