@@ -64,17 +64,20 @@ async def complete_state(deployment: Deployment, cluster: Cluster, state: State)
 
     instances = tuple(
         replace(
-            seen,
-            copies=tuple(completed(seen.name, copy) for copy in seen.copies),
-            doubts=(*seen.doubts, *_doubts(cluster, seen)),
+            observed,
+            copies=tuple(completed(observed.name, copy) for copy in observed.copies),
+            doubts=(*observed.doubts, *_doubts(cluster, observed)),
         )
-        for seen in state.instances
+        for observed in state.instances
     )
     return replace(state, instances=instances)
 
 
 async def begin_empty_audit(deployment: Deployment, cluster: Cluster) -> FinishAudit:
-    """Return an audit that finds nothing: an adopted cluster has no configuration of tuchanka's to compare with."""
+    """Return a no-op for the check of the nodes after a fault test; it yields no events.
+
+    An adopted cluster has no configuration of tuchanka's to compare with.
+    """
 
     async def finish(trial: int, unsettled: Unsettled) -> tuple[Event, ...]:
         return ()

@@ -45,10 +45,13 @@ class Facts(Protocol):
     """How a stack's nodes are asked for their facts."""
 
     def script(self, cluster: Cluster, node: str, moment: Moment, /) -> str:
-        """Return the shell script that shows them."""
+        """Return the shell script that prints a node's boot, daemons, crashes and servers around a fault test."""
 
     def read(self, cluster: Cluster, node: str, text: str, watchdog: str, /) -> NodeFacts:
-        """Return what its output says; what it doesn't show is left out."""
+        """Parse the output ``text`` of ``script`` into the node's facts, with the state of its ``watchdog``.
+
+        What the output does not show is left out.
+        """
 
 
 async def begin_audit(deployment: Deployment, cluster: Cluster, facts: Facts) -> FinishAudit:
@@ -61,10 +64,11 @@ async def begin_audit(deployment: Deployment, cluster: Cluster, facts: Facts) ->
 async def audit(
     deployment: Deployment, cluster: Cluster, facts: Facts, before: Baseline, trial: int, unsettled: Unsettled
 ) -> tuple[Event, ...]:
-    """Look at the nodes after the trial, when the cluster is healthy again; the events belong into the history.
+    """Inspect the nodes after the fault test number ``trial``, and return the events for the test's history.
 
-    What is only late (``unsettled``: replay, scores) gets ``SETTLE_S`` to settle, and an archive ``ARCHIVED_S``. The
-    heartbeat may still be running.
+    These are the machines' stops, and each node's facts beside those from ``before`` the fault. While ``unsettled``
+    finds late replay or scores, the nodes are read again for up to ``SETTLE_S``; an archive gets ``ARCHIVED_S``. The
+    cluster must be healthy again, but the test client may still be writing.
     """
     end, cut = time.monotonic() + paced(SETTLE_S), time.time() - YOUNG_S
     nodes = first = await _look(deployment, cluster, facts, since=before.wall, cut=cut)
@@ -80,15 +84,18 @@ async def audit(
     now = time.monotonic()
     stops = [stop for machine in deployment.nodes(cluster) for stop in _stops(machine, before.t, now)]
     logged = {machine.name for machine in deployment.nodes(cluster) if isinstance(machine, PowerLog)}
-    looks = [
+    audits = [
         Audited(now, trial, name, *differing(nodes[name], before.nodes.get(name, NodeFacts())), name in logged)
         for name in nodes
     ]
-    return (*sorted(stops, key=lambda one: one.t), *looks)
+    return (*sorted(stops, key=lambda one: one.t), *audits)
 
 
 def _with_positions(first: Mapping[str, NodeFacts], nodes: Mapping[str, NodeFacts]) -> dict[str, NodeFacts]:
-    """Compare the standbys with where the primary was at the first look: a writer may still be writing."""
+    """Return the facts of the ``nodes``, with each primary's LSN set back to its value in the ``first`` reading.
+
+    A client may still be writing, so the standbys are compared with that earlier LSN.
+    """
 
     def kept(node: str, instance: str, copy: CopyFacts) -> CopyFacts:
         earlier = first[node].copies.get(instance)
@@ -96,7 +103,10 @@ def _with_positions(first: Mapping[str, NodeFacts], nodes: Mapping[str, NodeFact
         return replace(copy, lsn=earlier.lsn) if earlier is not None and of_primary else copy
 
     return {
-        name: replace(node, instances={one: kept(name, one, copy) for one, copy in node.copies.items()})
+        name: replace(
+            node,
+            instances={instance_name: kept(name, instance_name, copy) for instance_name, copy in node.copies.items()},
+        )
         if node.instances is not None
         else node
         for name, node in nodes.items()
@@ -106,9 +116,10 @@ def _with_positions(first: Mapping[str, NodeFacts], nodes: Mapping[str, NodeFact
 async def _archived(
     deployment: Deployment, cluster: Cluster, nodes: Mapping[str, NodeFacts], look: Callable[[], Awaitable[Nodes]]
 ) -> Nodes:
-    """Return the nodes once nothing is left to do for their archives, or after ``ARCHIVED_S``, with the gaps.
+    """Wait until the primaries have archived their WAL, or for ``ARCHIVED_S``; return node → facts with archive gaps.
 
-    They are looked at after the store was asked: what closed a gap has said so by then.
+    ``look`` reads the nodes again. It is called after the archive was asked, so whatever closed a gap is logged by
+    then.
     """
     end = time.monotonic() + paced(ARCHIVED_S)
     while True:
@@ -116,27 +127,31 @@ async def _archived(
         nodes = {name: _with_gaps(name, node, gaps) for name, node in (await look()).items()}
         primaries = (copy for node in nodes.values() for copy in node.copies.values() if not copy.in_recovery)
         archives = [copy.archive for copy in primaries if copy.archive is not None]
-        if not any(one.behind or one.gaps is None for one in archives) or time.monotonic() + AGAIN_S >= end:
+        if (
+            not any(archive.behind or archive.gaps is None for archive in archives)
+            or time.monotonic() + AGAIN_S >= end
+        ):
             return nodes
         await asyncio.sleep(AGAIN_S)
 
 
 async def _gaps(deployment: Deployment, cluster: Cluster, nodes: Mapping[str, NodeFacts]) -> Gaps:
-    """Ask each archive for its gaps, on the node of the primary; not while much log waits there."""
-    found: dict[tuple[str, str], tuple[str, ...]] = {}
+    """Return (primary's node, instance) → gaps in its WAL archive, except with a large backlog or an error."""
+    gaps: dict[tuple[str, str], tuple[str, ...]] = {}
     for name, node in nodes.items():
         for instance, copy in node.copies.items():
             if copy.archive is None or copy.in_recovery or copy.archive.waiting >= FEW_FILES:
                 continue
             with contextlib.suppress(TuchankaError):
-                shown = await archive_status(
+                status = await archive_status(
                     deployment.machine(name), name, instance, cluster.instance(instance).port
                 )
-                found[name, instance] = shown.findings
-    return found
+                gaps[name, instance] = status.findings
+    return gaps
 
 
 def _with_gaps(name: str, node: NodeFacts, gaps: Gaps) -> NodeFacts:
+    """Return the facts of the node ``name``, with each of its instances' WAL archive ``gaps`` filled in."""
     if node.instances is None:
         return node
     copies = {
@@ -151,7 +166,10 @@ def _with_gaps(name: str, node: NodeFacts, gaps: Gaps) -> NodeFacts:
 async def _look(
     deployment: Deployment, cluster: Cluster, facts: Facts, *, since: float, cut: float
 ) -> dict[str, NodeFacts]:
-    """Return node → its facts, of all nodes at once; none of a node that can't be asked."""
+    """Read all nodes at once with the script of ``facts``; return node → its facts, empty if it does not answer.
+
+    Crashes count from the Unix time ``since``, and the test client's rows up to the time ``cut``.
+    """
     moment = Moment(since, cut, archived=deployment.topology.archive is not None)
 
     async def one(machine: Node) -> NodeFacts:
@@ -168,10 +186,10 @@ async def _look(
 
 
 def _stops(machine: Node, begin: float, end: float) -> list[MachineStopped]:
-    """Return when the machine stopped meanwhile, where its provider knows."""
-    found = machine.stops() if isinstance(machine, PowerLog) else ()
+    """Return the machine's stops between the monotonic times ``begin`` and ``end``, if its provider logs them."""
+    stops = machine.stops() if isinstance(machine, PowerLog) else ()
     return [
         MachineStopped(stop.t, machine.name, stop.reason, stop.frozen, stop.thawed)
-        for stop in found
+        for stop in stops
         if begin <= stop.t <= end
     ]

@@ -112,9 +112,10 @@ def sections(cluster: Cluster, node: str) -> dict[str, str]:
 
 
 def _render_socket_probe(instance: Instance) -> str:
-    """Return the shell command that prints the path of a server's socket if that socket was removed.
+    """Return the shell command that prints the path of a running server's Unix socket if that socket was removed.
 
-    A server has no socket while it starts, ends, or recovers for pg_rewind, and sealing renames the socket.
+    A server has no socket while it starts, ends, or recovers for pg_rewind. A server that was suspended after a loss
+    of quorum has its socket renamed to ``*.sealed``.
     """
     data, socket = instance.paths.data, f"{instance.paths.sockets}/.s.PGSQL.{instance.port}"
     is_missing = f"[ ! -e {socket} ] && [ ! -e {socket}.sealed ]"
@@ -145,10 +146,10 @@ def read_answers(shown: Mapping[str, str]) -> dict[str, Answer]:
                 answers[name] = json.loads(answer)
         elif NOT_YET in text and text.endswith(STREAMS):
             answers[name] = {"in_recovery": True, "receives": "streaming", "closed": True}
-        elif said := REFUSAL.search(text):
+        elif refusal := REFUSAL.search(text):
             receives = "streaming" if text.endswith(STREAMS) else None
             answers[name] = {
-                "refused": f"refuses the superuser's connection: {said[1] or said[2]}",
+                "refused": f"refuses the superuser's connection: {refusal[1] or refusal[2]}",
                 "receives": receives,
             }
         elif segment := REPLAYS.search(text):
@@ -161,43 +162,43 @@ def read_answers(shown: Mapping[str, str]) -> dict[str, Answer]:
 def copies(
     cluster: Cluster, instance: Instance, answers: Mapping[str, Answer], primary: str | None = None
 ) -> dict[str, dict[str, Any]]:
-    """Return node → the fields of ``cluster.state.Copy`` except the role, from the servers' answers.
+    """Return node → its server's replication state (LSN, timeline, lag and so on), as arguments for ``Copy``.
 
-    ``answers`` maps nodes to what their servers said. ``primary`` is whose word on the standbys counts, where it
-    answers; else it is that of the first server that takes writes.
+    ``answers`` maps each node to its server's query result. The standbys' states come from pg_stat_replication on the
+    node ``primary`` if that has answered, else on the first server that takes writes. The role is left to the caller.
     """
-    known = {node: answer for node, answer in answers.items() if "in_recovery" in answer}
-    writable = (answer for answer in known.values() if not answer["in_recovery"])
-    source = known.get(primary or "") or next(writable, {})
+    answered = {node: answer for node, answer in answers.items() if "in_recovery" in answer}
+    writable = (answer for answer in answered.values() if not answer["in_recovery"])
+    source = answered.get(primary or "") or next(writable, {})
     # In an adopted cluster a standby may stream from another standby.
-    relays = [answer for answer in known.values() if answer["in_recovery"] and instance.found and source]
+    relays = [answer for answer in answered.values() if answer["in_recovery"] and instance.found and source]
     standbys = {
-        cluster.node_names.get(name, name): seen
+        cluster.node_names.get(name, name): row
         for sender in (*relays, source)
-        for name, seen in sender.get("standbys", {}).items()
+        for name, row in sender.get("standbys", {}).items()
     }
     # A primary that refuses connections says nothing of its standbys, so they speak for themselves.
     refuses = not source and any("refused" in answer for answer in answers.values())
     fields = {}
     for node in instance.nodes:
-        answer = known.get(node, {})
+        answer = answered.get(node, {})
         # The primary goes on naming a standby that is gone until its own wal_sender_timeout. A server that
         # doesn't let us in may well stream.
-        seen = (
+        row = (
             standbys.get(node, {}) if answers.get(node, {}).keys() - {"replaying", "silent"} or instance.found else {}
         )
         if "receives" in answer and answer["receives"] is None:
-            seen = {}  # the copy has no WAL receiver, so the row is stale, or belongs to a replica of the same name
+            row = {}  # the copy has no WAL receiver, so the row is stale, or belongs to a replica of the same name
         fields[node] = {
             "node": node,
             "in_recovery": answer.get("in_recovery"),
             "timeline": answer.get("received_timeline") or answer.get("timeline"),
             "lsn": answer.get("lsn"),
-            "state": answers.get(node, {}).get("receives") if refuses else seen.get("state"),
-            "sync_state": seen.get("sync_state"),
-            "lag_bytes": int(seen["lag"]) if seen.get("lag") is not None else None,
+            "state": answers.get(node, {}).get("receives") if refuses else row.get("state"),
+            "sync_state": row.get("sync_state"),
+            "lag_bytes": int(row["lag"]) if row.get("lag") is not None else None,
             "waiting_bytes": answer.get("waiting"),
-            "lag_s": seen.get("late"),
+            "lag_s": row.get("late"),
             "refused": answers.get(node, {}).get("refused", ""),
             "silent": answers.get(node, {}).get("silent", False),
             "closed": answer.get("closed", False),

@@ -64,7 +64,10 @@ class Hazards:
 
 
 def render_hazards_probe(instance: Instance) -> str:
-    """Return the shell command whose output ``read_hazards`` reads."""
+    """Return the shell command that checks a server for bad checksums, old XIDs, slots, certificates and backups.
+
+    ``read_hazards`` parses its output.
+    """
     paths = instance.paths
     psql = command(instance.port, programs=paths.programs, sockets=paths.sockets)
     arguments = [paths.data, str(instance.port), f"{paths.sockets}/{instance.name}.archive", *psql]

@@ -26,9 +26,9 @@ IS_EMPTY = '{ [ ! -e "$1" ] || { ! mountpoint -q "$1" && [ -z "$(ls -A "$1/" 2>&
 
 
 async def setup(deployment: Deployment, instance: Instance) -> None:
-    """Make all copies of the instance; every server is stopped, in good order, at the end.
+    """Create a new instance: initdb and roles on its home node, and a base backup on each other node.
 
-    An instance with ``data_from`` has its data, and is left alone.
+    All servers are shut down cleanly at the end. An instance with ``data_from`` has its data, and is left alone.
     """
     if instance.data_from:
         return
@@ -45,8 +45,8 @@ async def setup(deployment: Deployment, instance: Instance) -> None:
     roles = replicator_sql(secrets.replication, paths.replicator)
     roles += handover_of(deployment.topology.cluster_of(instance.home)).render_roles(deployment, instance)
     await psql(home, instance.port, roles, programs=paths.programs)
-    for one in registry.sql(deployment.topology, instance, secrets.services):
-        await psql(home, instance.port, one.statements, database=one.database, programs=paths.programs)
+    for sql in registry.sql(deployment.topology, instance, secrets.services):
+        await psql(home, instance.port, sql.statements, database=sql.database, programs=paths.programs)
     await trust_new_instance(deployment, instance)
     standbys = [deployment.machine(name) for name in instance.nodes if name != instance.home]
     address = str(deployment.topology.machine(instance.home).address)
@@ -64,15 +64,16 @@ def replicator_sql(password: str, role: str = REPLICATOR) -> str:
 
 
 def password_files(deployment: Deployment, node: str) -> dict[str, File]:
-    """Return path → file of all by which a node is let in by the others."""
+    """Return path → file of the secrets by which a node authenticates to the others, for replication and failover."""
     of_stack = configuration_of(deployment.topology.cluster_of(node)).secret_files(deployment)
     return {**replicator_files(deployment, node), **of_stack}
 
 
 async def set_passwords(deployment: Deployment, instance: Instance, primary: str) -> None:
-    """Give our roles the deployment's passwords; that waits for no standby, which may need them.
+    """Set the passwords of tuchanka's roles on the node ``primary`` to the deployment's secrets.
 
-    Those of the nodes stay if their files were changed by hand.
+    The commit waits for no standby, which may need them. The roles of replication and of the failover manager keep
+    their passwords if that node's password files were changed by hand.
     """
     secrets, machine = deployment.secrets(), deployment.machine(primary)
     roles = {instance.paths.heartbeat: secrets.services[heartbeat.PASSWORD]}
@@ -96,20 +97,21 @@ async def set_heartbeat_password(deployment: Deployment, instance: Instance, pri
 
 
 async def _commit_locally(machine: Runner, instance: Instance, statements: str) -> None:
+    """Run SQL ``statements`` in one transaction on the machine's primary, without waiting for a standby."""
     local = f"begin read write;\nset local synchronous_commit = local;\n{statements}commit;\n"
     await psql(machine, instance.port, local, programs=instance.paths.programs)
 
 
 def replicator_files(deployment: Deployment, node: str) -> dict[str, File]:
-    """Return path → file with that role's password, on every node."""
+    """Return path → a node's pgpass file with the replication role's password, and root's spare copy of it."""
     paths = deployment.topology.cluster_of(node).instances[0].paths
     line = f"*:*:replication:{paths.replicator}:{deployment.secrets().replication}\n"
-    mine = File(line, mode=0o600, owner="postgres", group="postgres")
-    return {paths.pgpass: mine, SPARE_PGPASS: File(line, mode=0o600)}
+    of_postgres = File(line, mode=0o600, owner="postgres", group="postgres")
+    return {paths.pgpass: of_postgres, SPARE_PGPASS: File(line, mode=0o600)}
 
 
 async def refuse_data(machine: Runner, paths: InstancePaths) -> None:
-    """Go on only where the data and WAL directories can be used, and are empty or not there.
+    """Raise unless the data and WAL directories can be used, and are empty or missing.
 
     Raises:
         DeploymentError: one is not empty, is a link or a mount point, or its disk is not mounted.
@@ -120,7 +122,7 @@ async def refuse_data(machine: Runner, paths: InstancePaths) -> None:
 
 
 async def refuse_files(machine: Runner, directory: str) -> None:
-    """Go on only where the directory is empty, or not there.
+    """Raise ``DeploymentError`` unless the directory is missing, or is empty and no mount point.
 
     Raises:
         DeploymentError: something is in it.

@@ -63,9 +63,10 @@ class Moment:
 
 
 def sections(cluster: Cluster, node: str, moment: Moment, daemons: str, cores: tuple[str, ...]) -> dict[str, str]:
-    """Return section name → shell command for the audit of a node: its boot, daemons, crashes and copies.
+    """Return name → shell command for checking a node around a fault test: its boot, daemons, crashes and servers.
 
-    ``daemons`` is a regular expression for the names of the stack's, ``cores`` are the folders of their core dumps.
+    ``moment`` bounds the period. ``daemons`` is a regular expression for the failover manager's process names, and
+    ``cores`` are the directories of their core dumps.
     """
     probes = {
         "boot": "cat /proc/sys/kernel/random/boot_id",
@@ -124,10 +125,11 @@ def _lines(text: str) -> tuple[str, ...]:
 
 
 def _daemons(text: str) -> dict[str, tuple[int, ...]]:
-    found: dict[str, list[int]] = {}
+    """Parse ``ps`` lines of the form "NAME PID" into process name → sorted PIDs."""
+    by_name: dict[str, list[int]] = {}
     for name, pid in (line.split() for line in text.splitlines() if len(line.split()) == 2):
-        found.setdefault(name, []).append(int(pid))
-    return {name: tuple(sorted(pids)) for name, pids in sorted(found.items())}
+        by_name.setdefault(name, []).append(int(pid))
+    return {name: tuple(sorted(pids)) for name, pids in sorted(by_name.items())}
 
 
 def _copy(sections: Mapping[str, str], instance: str) -> CopyFacts | None:

@@ -19,8 +19,8 @@ async def alarms(
     Advisory findings, such as a certificate that expires soon, are left out of both: no repair would end them.
     A faulty link counts, because a fault can cause that.
     """
-    away = {node.name for node in state.nodes if not node.online}
-    machines = (name for name in service_health.around(deployment, cluster) if name not in away)
+    offline = {node.name for node in state.nodes if not node.online}
+    machines = (name for name in service_health.around(deployment, cluster) if name not in offline)
     services = await service_health.problems(deployment, machines)
     findings = (*list_problems(state, cluster), *list_service_findings(services), *find_link_problems(state, cluster))
     active = (judged for judged in judge_alarms(measure_cluster(cluster, state, services)) if judged.on)

@@ -34,7 +34,10 @@ def list_own_roles(cluster: Cluster) -> tuple[str, ...]:
 
 
 async def create_own_objects(deployment: Deployment, instance: Instance, primary: str) -> None:
-    """Create what the stack and the services need in the instance, unless it exists."""
+    """Create tuchanka's roles, databases and extensions on the node ``primary``, unless they exist.
+
+    The roles get a comment that identifies them as tuchanka's.
+    """
     topology, machine = deployment.topology, deployment.machine(primary)
     cluster = topology.cluster_with_instance(instance.name)
     roles = replicator_sql(deployment.secrets().replication, instance.paths.replicator)
@@ -45,17 +48,20 @@ async def create_own_objects(deployment: Deployment, instance: Instance, primary
         for state, message in ERROR.findall(done.stderr):
             if state not in HARMLESS:
                 raise CommandFailed(machine.name, "psql", 1, message)
-    marks = "".join(f"comment on role {role} is '{MARK}';\n" for role in list_own_roles(cluster))
-    own_path = f"alter database {instance.paths.heartbeat} set search_path = public;\n"
-    await psql(machine, instance.port, OWN_SESSION + marks + own_path, programs=instance.paths.programs)
+    comments = "".join(f"comment on role {role} is '{MARK}';\n" for role in list_own_roles(cluster))
+    search_path = f"alter database {instance.paths.heartbeat} set search_path = public;\n"
+    await psql(machine, instance.port, OWN_SESSION + comments + search_path, programs=instance.paths.programs)
 
 
 async def adopt_restored_data(deployment: Deployment, instance: Instance, primary: str) -> None:
-    """An archive has the passwords of its time, and the archive of another deployment may have other roles."""
+    """Give data restored from an archive this deployment's roles, if any is missing, and its current passwords.
+
+    An archive has the passwords of its time, and the archive of another deployment may have other roles.
+    """
     roles = list_own_roles(deployment.topology.cluster_with_instance(instance.name))
-    found = await psql(
+    existing = await psql(
         deployment.machine(primary), instance.port, "select rolname from pg_roles", programs=instance.paths.programs
     )
-    if {*roles} - {*found.stdout.splitlines()}:
+    if {*roles} - {*existing.stdout.splitlines()}:
         await create_own_objects(deployment, instance, primary)
     await set_passwords(deployment, instance, primary)

@@ -33,7 +33,7 @@ LEAST_SILENCE_S = 25
 
 
 def render_proxy_files(topology: Topology, machine: str, stack: StackName) -> dict[str, File]:
-    """Return path → file for the instances of a stack, without the secrets."""
+    """Return path → HAProxy and PgBouncer file on a machine, for the instances that ``stack`` manages; no secrets."""
     files: dict[str, File] = {}
     for instance in list_proxied(topology, machine):
         if instance.proxy and topology.cluster_with_instance(instance.name).stack == stack:
@@ -49,6 +49,7 @@ def derive_silence_limit(topology: Topology, instance: Instance) -> int:
 
 
 def _render_instance(topology: Topology, machine: str, instance: Instance, proxy: Proxy) -> dict[str, File]:
+    """Return path → configuration and systemd units of one instance's HAProxy, and of PgBouncer if it is pooled."""
     cluster, names = topology.cluster_with_instance(instance.name), ProxyNames(instance.name)
     of_pgbouncer = derive_settings(instance, proxy)
     settings = Settings(

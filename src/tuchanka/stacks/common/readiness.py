@@ -101,9 +101,10 @@ class Inspected:
 
 
 def sections(instance: Instance, stack_ports: Iterable[int] = ()) -> dict[str, str]:
-    """Return section name → shell command for the thorough check of a copy: SQL, disks, files and ports.
+    """Return name → shell command for checking whether a server could restart or be promoted: SQL, disks and files.
 
-    ``stack_ports`` are those that the stack needs on the node. An adopted cluster may share its ports with a proxy.
+    ``stack_ports`` are those that the failover manager needs on the node. No other program may claim them or the
+    server's port, except in an adopted cluster, which may share its ports with a proxy.
     """
     data = shlex.quote(instance.paths.data)
     psql = shlex.join(command(instance.port, programs=instance.paths.programs, sockets=instance.paths.sockets))
@@ -201,7 +202,7 @@ def read_inspected(shown: Mapping[str, str]) -> dict[str, Inspected]:
 
 
 def _has_failed(shown: Mapping[str, str], instance: str) -> bool:
-    """Say whether a server has answered the basic query, but not all of the thorough checks."""
+    """Say whether a server has answered the status query, but not all readiness queries, in the output ``shown``."""
     facts, hazards = _parse_facts(shown.get(f"facts {instance}", "")), shown.get(f"hazards {instance}")
     is_checked = facts and facts.files is not None and (hazards is None or "\nserver {" in hazards)
     return bool(skip_to_json(shown.get(f"sql {instance}", ""))) and not is_checked
@@ -241,7 +242,10 @@ def _find_fullest_disk(text: str) -> tuple[int, int, str]:
 
 
 def _read_wal_room(text: str) -> int | None:
-    """Return the bytes that pg_wal's disk, the second line of ``df``, can take above the slot guard's reserve."""
+    """Return the bytes that pg_wal's disk can take before slot-guard drops a slot; ``None`` if unknown.
+
+    ``text`` is the output of ``df``, whose second line is that disk.
+    """
     words = "".join(text.splitlines()[1:2]).split()
     if not words[1:] or not words[0].isdecimal():
         return None

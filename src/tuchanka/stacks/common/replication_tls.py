@@ -151,7 +151,10 @@ async def check_certificates(nodes: Sequence[Node], instance: Instance) -> None:
 
 
 async def _collect_anchors(nodes: Sequence[Node], instance: Instance) -> Sequence[str]:
-    """Return the authorities of the nodes' certificates. It is enough that one of the nodes trusts an authority."""
+    """Return, for each node, the PEM text of the CAs that verify its server's certificate; raise if there are none.
+
+    It is enough that one of the nodes knows a CA.
+    """
     anchors, failures = await apart(*(_read_anchors(node, instance) for node in nodes))
     if not failures:
         return anchors
@@ -161,7 +164,11 @@ async def _collect_anchors(nodes: Sequence[Node], instance: Instance) -> Sequenc
 
 
 async def _read_anchors(node: Node, instance: Instance, known: str = "") -> str:
-    """Return the authorities of the wanted certificate, and of the configured one if that is still valid."""
+    """Return as PEM the CAs that verify a node's wanted server certificate, and its present one if still valid.
+
+    ``known`` is the PEM of further CAs from other nodes. An unverifiable wanted certificate raises
+    ``DeploymentError``.
+    """
     script = files("tuchanka.postgres").joinpath("tls_anchors.sh").read_bytes()
     wanted = _wanted_files(instance)
     certificate, ca = await together(
@@ -182,7 +189,7 @@ async def _read_anchors(node: Node, instance: Instance, known: str = "") -> str:
 
 
 async def edit_settings(node: Node, instance: Instance, *command: str) -> None:
-    """Pass the rendered postgresql.conf, which Patroni renames, through a command."""
+    """Rewrite a node's postgresql.conf (under Patroni, postgresql.base.conf) by piping it through ``command``."""
     rendered, base = (f"{instance.paths.config}/{name}" for name in ("postgresql.conf", "postgresql.base.conf"))
     is_renamed = not (await node.run(["test", "-e", base], user="postgres", check=False)).status
     await filter_file(node, base if is_renamed else rendered, command, user="postgres", recorded_as=rendered)

@@ -15,7 +15,7 @@ State = TypeVar("State", bound=ClusterState)
 
 
 def make_meter(deployment: Deployment, node: str, instances: Iterable[Instance]) -> Meter:
-    """Return the meter for the servers of these instances on a node, and for the programs that Patroni runs."""
+    """Return a meter of the I/O and CPU work of a node's starting or stopping servers, base backups and rewinds."""
     data = [instance.paths.data for instance in instances]
     copies = [f"(pg_basebackup|pg_rewind|postgres --single) .*{directory}" for directory in data]
     return Meter(deployment.machine(node), servers=data, commands=copies)
@@ -53,11 +53,13 @@ class ServerProgress:
         self._backlog: Mapping[str, int] = {}
 
     async def measure(self, state: ClusterState) -> None:
-        """Take in the state, and measure the nodes on which a server does not answer."""
+        """Record the standbys' backlog in ``state``, and measure I/O and CPU on nodes whose server is silent."""
         self._backlog = state.backlog
         answering = {node.name for node in state.nodes if node.power == "on" and not node.silent}
-        closed = {copy.node for instance in state.instances for copy in instance.copies if copy.in_recovery is None}
-        await together(*(self._find_meter(node).measure() for node in answering & closed))
+        unanswered = {
+            copy.node for instance in state.instances for copy in instance.copies if copy.in_recovery is None
+        }
+        await together(*(self._find_meter(node).measure() for node in answering & unanswered))
 
     def remaining(self) -> Mapping[str, int]:
         """Return numbers that fall while any server makes progress."""
@@ -65,6 +67,7 @@ class ServerProgress:
         return {**self._backlog, **measured}
 
     def _find_meter(self, node: str) -> Meter:
+        """Return the node's meter of I/O and CPU progress, which is created at the first call."""
         if node not in self._meters:
             self._meters[node] = make_meter(self._deployment, node, self._instances)
         return self._meters[node]

@@ -82,7 +82,10 @@ def guard_files(
 def derive_timeout_settings(
     cluster: Cluster, instance: Instance, node: str, sender_timeout_ms: int, *, is_patroni: bool
 ) -> TimeoutSettings | None:
-    """Return slot-guard's settings for ``wal_sender_timeout``; ``None`` for an asynchronous Patroni instance."""
+    """Return the settings with which the daemon slot-guard spares logical consumers a short ``wal_sender_timeout``.
+
+    An asynchronous instance under Patroni needs none, and gets ``None``.
+    """
     peers = [str(cluster.node(name).address) for name in instance.nodes if name != node]
     if is_patroni:
         return TimeoutSettings(instance.port, sender_timeout_ms, peers) if instance.synchronous else None
@@ -90,5 +93,5 @@ def derive_timeout_settings(
 
 
 def is_guard_file(path: str) -> bool:
-    """Say whether ``guard_files`` renders the path."""
+    """Say whether the path is a file of slot-guard, the daemon that keeps replication slots from filling the disk."""
     return path == PROGRAM or path.startswith(SETTINGS) or path.endswith((f"/{NAME}", f".d/{DROP_IN}"))

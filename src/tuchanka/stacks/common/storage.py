@@ -22,7 +22,10 @@ ExecStartPre=+{program} data {owner} {parents}
 
 
 def storage_files(topology: Topology, instance: Instance, units: Iterable[str]) -> dict[str, File]:
-    """Return path → file for units that use the instance's data; a lab's own data disk needs none."""
+    """Return path → drop-ins that make the ``units`` wait for the instance's mounts, and their check script.
+
+    A lab's own data disk needs none.
+    """
     if topology.environment.owns_machines and not (instance.data_directory or instance.wal_directory):
         return {}
     paths = instance.paths.storage
@@ -33,5 +36,5 @@ def storage_files(topology: Topology, instance: Instance, units: Iterable[str]) 
 
 
 def is_storage_file(path: str) -> bool:
-    """Say whether ``storage_files`` renders the path; such a file is in force after a reload of systemd."""
+    """Say whether the path is a drop-in or script that makes units wait for mounts; it needs only a daemon-reload."""
     return path == PROGRAM or f".service.d/{DROP_IN}" in path

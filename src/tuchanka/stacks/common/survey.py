@@ -53,11 +53,12 @@ class Host:
     shown: Mapping[str, str]
 
     def __getitem__(self, section: str) -> str:
+        """Return the output of the named survey command on this host; empty if there is none."""
         return self.shown.get(section, "")
 
     @property
     def interfaces(self) -> tuple[IPv4Interface, ...]:
-        """Its addresses with their networks."""
+        """The host's IPv4 addresses with their networks, from the output of ``ip address``."""
         return tuple(map(IPv4Interface, re.findall(r"\binet ([\d./]+)", self["addresses"])))
 
     def has(self, address: str) -> bool:
@@ -65,7 +66,7 @@ class Host:
         return any(str(interface.ip) == address for interface in self.interfaces)
 
     def resolve(self, name: str) -> str:
-        """Return the IPv4 address that a name has there; empty if it has none."""
+        """Return the IPv4 address to which this host resolved a name in the survey; empty if it could not."""
         return name if re.fullmatch(r"[\d.]+", name) else self[f"resolve {name}"].partition(" ")[0]
 
     def server(self, instance: str) -> Table:
@@ -96,7 +97,10 @@ def note_unseen(what: str) -> Unseen:
 
 
 def report_risk(what: str, hint: str, severity: Literal["error", "warning"] = "error") -> Problem:
-    """Return a problem on the servers that no key of a topology has. An error makes a failover fail, or do harm."""
+    """Return a problem found on an existing cluster's servers, which belongs to no key of the topology file.
+
+    The severity "error" means that a failover would fail, or do harm.
+    """
     return Problem("", what, hint, severity)
 
 
@@ -138,7 +142,11 @@ def plain_name(text: str, taken: Iterable[str] = (), joint: str = "-") -> str:
 
 
 def begin_account(places: Mapping[str, str], hosts: Sequence[Host]) -> Account:
-    """Start the description of a surveyed cluster; ``places`` maps the stack's node names to their hosts."""
+    """Start the description of an existing cluster with its nodes, from what the surveyed ``hosts`` have shown.
+
+    ``places`` maps the failover manager's node names to host names or addresses. A host may stand for a set of
+    configuration files; missing addresses and contradicting files are then noted.
+    """
     files = next((host for host in hosts if host[FILES]), None)
     account = Account(members_of(places, hosts), files=files)
     if lacking := [place for place in places.values() if files and not address_of(place, hosts)]:
@@ -155,7 +163,9 @@ def address_of(name: str, hosts: Iterable[Host]) -> str:
 
 
 def members_of(places: Mapping[str, str], hosts: Sequence[Host]) -> list[Member]:
-    """Return the nodes; ``places`` maps the stack's names for them to the names or addresses where it looks for them.
+    """Return an existing cluster's nodes, each with a topology name, its address, and its surveyed host if any.
+
+    ``places`` maps the failover manager's node names to the host names or addresses in its configuration.
 
     Raises:
         DeploymentError: one has no IPv4 address.
@@ -180,7 +190,7 @@ def members_of(places: Mapping[str, str], hosts: Sequence[Host]) -> list[Member]
 
 
 def network_sections(places: Iterable[str], ports: Iterable[int]) -> dict[str, str]:
-    """Return the sections that show the addresses of these names, and whether these TCP ports are reached there."""
+    """Return name → shell command that resolves each host name in ``places``, or tests a TCP port there."""
     sections = {}
     for place in places:
         sections[f"resolve {place}"] = limited(3, f"getent ahostsv4 {shlex.quote(place)}")
@@ -189,7 +199,10 @@ def network_sections(places: Iterable[str], ports: Iterable[int]) -> dict[str, s
 
 
 def firewalls(account: Account, places: Mapping[str, str], ports: Iterable[int]) -> Iterator[Problem]:
-    """Yield a problem for each port that a node can reach on itself, but other nodes cannot."""
+    """Yield a problem for each port that a node can reach on itself, but other nodes cannot.
+
+    ``account`` has the surveyed nodes, and ``places`` their addresses. A port test ("knock") prints only a failure.
+    """
     for port in ports:
         for member in account.members:
             place = places[member.known_as]
@@ -221,13 +234,19 @@ def postgres_sections(instance: str, found: Table) -> dict[str, str]:
 
 
 def leading(account: Account, instance: str) -> tuple[str | None, Table]:
-    """Return the node and survey answer of the primary, else of any server that answered, else ``(None, {})``."""
+    """Return (node, its server's role and settings) for the primary of an instance in a surveyed cluster.
+
+    Without a primary, any server that answered is returned; without any, ``(None, {})``.
+    """
     answers = [(name, answer) for name, host in account.hosts.items() if (answer := host.server(instance))]
     return max(answers, key=lambda pair: pair[1]["primary"]) if answers else (None, {})
 
 
 def instance_table(account: Account, instance: str, nodes: Sequence[str], found: Table) -> Table:
-    """Return an instance's topology table from the survey and the ``found`` paths; add notes to the account."""
+    """Return the topology file's table for an existing instance on ``nodes``, from its surveyed servers.
+
+    ``found`` has its paths and user. The cluster's description ``account`` gets notes, the locale and the time zone.
+    """
     hosts = {name: host for name, host in account.hosts.items() if name in nodes}
     home, answer = leading(account, instance)
     sockets = next(filter(None, (host[f"sockets {instance}"] for host in hosts.values())), found.get("sockets"))
@@ -254,7 +273,11 @@ def instance_table(account: Account, instance: str, nodes: Sequence[str], found:
 
 
 def _read_version(account: Account, instance: str, hosts: Iterable[Host], found: Table) -> int | None:
-    """Return the major version from the servers, else from the paths, else ``None``; raise if it is unsupported."""
+    """Return an existing instance's major version from PG_VERSION or pg_ctl, else from the paths in ``found``.
+
+    If it is unknown, that is noted in ``account``, and ``None`` returned. An unsupported one raises
+    ``DeploymentError``.
+    """
     shown = re.search(r"\d+", " ".join(host[f"version {instance}"] for host in hosts))
     named = re.search(r"(?<=[/a-z-])(9(?=\.\d)|[12]\d)(?=[./-]|$)", f"{found['programs']}/ {found['data']}/")
     if not (version := shown or named):
