@@ -37,15 +37,18 @@ def main() -> int:
 
 
 def state(told: Monitored, shown: Mapping[str, str], now: datetime) -> tuple[Metric, ...]:
-    """Return the metrics and alarms of the monitored clusters, ``told``. Pure.
+    """Return the metrics and alarms of the clusters that the settings ``told`` describe. Pure.
 
-    ``shown`` maps machines to what their agents say, ``now`` is in the clusters' time zone.
+    ``shown`` maps each machine to its Zabbix agent's report, and ``now`` is in the clusters' time zone.
     """
     return with_alarms(_figures(told, shown, now))
 
 
 def _figures(told: Monitored, shown: Mapping[str, str], now: datetime) -> tuple[Metric, ...]:
-    """Return the clusters' metrics from machine → agent output; an unreadable cluster hides no other."""
+    """Return the metrics of the clusters in the settings ``told``, from ``shown``: machine → Zabbix agent's report.
+
+    A cluster whose reports can't be parsed is logged and marked as unread, and hides no other.
+    """
     try:
         return _read(told, shown, now)
     except UNREADABLE as error:
@@ -58,8 +61,8 @@ def _figures(told: Monitored, shown: Mapping[str, str], now: datetime) -> tuple[
 
 
 def _read(told: Monitored, shown: Mapping[str, str], now: datetime) -> tuple[Metric, ...]:
-    """Parse machine → agent output into the metrics of clusters, services and stuck pg_cron jobs."""
-    seen = [
+    """Parse machine → Zabbix agent's report into metrics of the clusters in ``told``, services and pg_cron jobs."""
+    states = [
         (
             cluster,
             join_reports(
@@ -75,15 +78,15 @@ def _read(told: Monitored, shown: Mapping[str, str], now: datetime) -> tuple[Met
     }
     jobs = {
         instance.name: stuck(read_jobs(text, instance.name, now))
-        for _, seen_cluster in seen
-        for instance in seen_cluster.instances
+        for _, cluster_state in states
+        for instance in cluster_state.instances
         if instance.primary and (text := read_sections(shown[instance.primary]).get(jobs_section(instance.name), ""))
     }
-    return measure_clusters(seen, services, jobs)
+    return measure_clusters(states, services, jobs)
 
 
 def ask_all(machines: Mapping[str, str]) -> dict[str, str]:
-    """Return machine → what its agent shows, all asked at once; nothing where it doesn't answer."""
+    """Query the Zabbix agents of machine → address at once; return machine → report, empty without an answer."""
     with ThreadPoolExecutor(len(machines)) as pool:
         return dict(zip(machines, pool.map(ask, machines.values()), strict=True))
 
@@ -94,7 +97,8 @@ def ask(address: str) -> str:
 
 
 def _item(address: str, key: str, seconds: int) -> str:
-    asked = ["zabbix_get", "-s", address, "-p", str(AGENT_PORT), "-k", key, "-t", str(seconds)]
-    asked += ["--tls-connect", "psk", "--tls-psk-identity", IDENTITY, "--tls-psk-file", PSK]
-    done = subprocess.run(asked, capture_output=True, encoding="utf-8", errors="replace", check=False)
+    """Return the item ``key`` from the Zabbix agent at an address; empty on failure or after ``seconds``."""
+    argv = ["zabbix_get", "-s", address, "-p", str(AGENT_PORT), "-k", key, "-t", str(seconds)]
+    argv += ["--tls-connect", "psk", "--tls-psk-identity", IDENTITY, "--tls-psk-file", PSK]
+    done = subprocess.run(argv, capture_output=True, encoding="utf-8", errors="replace", check=False)
     return done.stdout if done.returncode == 0 else ""

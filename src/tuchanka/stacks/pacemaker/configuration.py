@@ -154,7 +154,10 @@ class PacemakerConfiguration:
         return {COROSYNC_KEY: File(deployment.secrets().corosync_key, mode=0o400)}
 
     async def take_secrets(self, deployment: Deployment, cluster: Cluster) -> None:
-        """Reload Corosync, so that all nodes add the new key, and then drop the old. Source: corosync.conf(5)."""
+        """Make the running Corosync use the new authkey that all nodes already have, by a reload from one node.
+
+        All nodes add the new key, and then drop the old. Source: corosync.conf(5).
+        """
         running = [node.name for node in (await observe_for_decision(deployment, cluster)).nodes if node.online]
         for name in running[:1]:
             await deployment.machine(name).run(RELOAD.split())
@@ -176,7 +179,10 @@ class PacemakerConfiguration:
         return next((usage for begin, usage in USAGES.items() if path.startswith(begin)), None)
 
     def find_key_impact(self, cluster: Cluster, key: str) -> ChangeImpact:
-        """Return what a change of a CIB key takes: a restart for a parameter, maintenance for another agent."""
+        """Return how disruptive it is to change a CIB entry ``key``, such as "resource NAME parameter pgdata".
+
+        An instance's parameter needs a restart, and another resource agent needs maintenance mode.
+        """
         match = re.fullmatch(r"resource (\S+)( parameter .*)?", key)
         if match and any(instance.name == match[1] for instance in cluster.instances):
             return ChangeImpact("restart" if match[2] else "maintenance")
@@ -186,18 +192,22 @@ class PacemakerConfiguration:
         return ChangeImpact("vip" if is_vip else "nothing", fences=key == "property stonith-watchdog-timeout")
 
     def server_settings(self, cluster: Cluster, instance: Instance) -> Mapping[str, str | None]:
-        """Return the PostgreSQL parameters that the agent or pair-keeper sets at run time, mapped to ``None``."""
+        """Return the PostgreSQL parameters that the cluster software sets at run time, each mapped to ``None``."""
         if helpers.is_told_primary(cluster, instance):
             return {"primary_conninfo": None}
         return {"synchronous_standby_names": None} if instance.is_pair else {}
 
     def order_parts(self, cluster: str, was: Topology, begun: Sequence[Topology], now: Topology) -> tuple[Part, ...]:
-        """Return a safe order to change the CIB, Corosync and node files; ``begun`` are unfinished changes."""
+        """Return a safe order in which to change the CIB, Corosync and the nodes' files from ``was`` to ``now``.
+
+        ``begun`` are the topologies of interrupted changes in between. Without a safe order, ``DeploymentError`` is
+        raised.
+        """
         first, *others, last = (timing_of(topology, topology.cluster(cluster)) for topology in (was, *begun, now))
         return between.order(cluster, first, others, last)
 
     def list_start_files(self, earlier: Sequence[Cluster], now: Cluster) -> Collection[str]:
-        """Return no files: under Pacemaker, whether a file needs a restart never depends on the change."""
+        """Return no files: under Pacemaker, no change turns a file's usual reload into a restart of the stack."""
         return ()
 
     def switchover_s(self, topology: Topology, cluster: Cluster) -> int:
@@ -222,9 +232,9 @@ class PacemakerConfiguration:
         """Simulate the change of these CIB keys, and raise ``DeploymentError`` if it causes unplanned actions."""
         node = await _contact(deployment, cluster)
         patch = await _patch(deployment, cluster, node, keys)
-        if patch.bans:  # the rest is asked when these hold
+        if patch.bans:  # the rest is simulated once the bans are in the CIB
             patch = await _patch(deployment, cluster, node, patch.bans)
-        if patch.exchanged:  # it knows nothing of the refresh, and announces a restart
+        if patch.exchanged:  # crm_simulate would announce a restart that the refresh prevents
             return
         for action, resource in await patch.simulate(node):
             if not is_foreseen(action, resource, cluster, keys):
@@ -236,10 +246,10 @@ class PacemakerConfiguration:
                 )
 
     async def write_shared(self, deployment: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
-        """Patch the CIB in one step, and wait until Pacemaker has followed.
+        """Give these ``keys`` of the live CIB the topology's values, and wait until Pacemaker has followed.
 
-        An instance that goes is stopped first: Pacemaker would stop it without a demotion, which its agent refuses.
-        So is a copy that goes: with a lower clone-max Pacemaker stops the last one that it counts, wherever that is.
+        A removed instance is stopped first: Pacemaker would stop it without a demotion, which its agent refuses. So
+        is a removed copy: with a lower clone-max, Pacemaker stops the last one that it counts, wherever that is.
         """
         node = await _contact(deployment, cluster)
         patch = await _patch(deployment, cluster, node, keys)
@@ -259,7 +269,8 @@ class PacemakerConfiguration:
     ) -> None:
         """Append ``limits``, such as max_connections, to a standby's postgresql.auto.conf, and restart it.
 
-        They have no quotes, as when the agent writes them after a failed start, so that a plan removes them again.
+        The values are unquoted, like those that the agent writes after a failed start, so that ``apply`` removes them
+        later.
         """
         lines = "".join(f"{name} = {value}\n" for name, value in limits.items())
         append = ["sh", "-ec", 'cat >> "$0"; sync "$0"', f"{instance.paths.data}/postgresql.auto.conf"]
@@ -276,7 +287,10 @@ class PacemakerConfiguration:
 
 
 async def _contact(deployment: Deployment, cluster: Cluster) -> Node:
-    """Return the last node that runs Pacemaker and has the cluster's CIB: one that comes begins with an empty one."""
+    """Return a node from which to change the CIB: the last that runs Pacemaker and has resources, else the first.
+
+    A node that is just joining has an empty CIB.
+    """
     first, *others = deployment.nodes(cluster)
     for node in reversed(others):
         with suppress(MachineError, DeadlineExceeded):  # the peer of a node that is running alone may be off
@@ -319,7 +333,11 @@ class Patch:
         return cib.actions((await node.run(["sh", "-ec", SIMULATE, "crm_simulate"], stdin=self.archive)).stdout)
 
     async def apply(self, node: Node, exchanged: Sequence[str] = ()) -> None:
-        """Patch the live CIB. The ``exchanged`` clones get their new agent even if the caller is killed."""
+        """Patch the live CIB from ``old`` to ``new`` on a node, and wait until Pacemaker has settled.
+
+        ``exchanged`` are the clones that get another resource agent; that change completes even if the caller is
+        killed.
+        """
         if exchanged:
             await node.run(["sh", "-ec", f"umask 077; cat > {BOTH_CIBS}", "cibadmin"], stdin=self.archive)
             await run_to_its_end(node, "cibadmin", EXCHANGE, [BOTH_CIBS, *exchanged], 5 * SETTLE_S)
@@ -346,8 +364,8 @@ async def _patch(deployment: Deployment, cluster: Cluster, node: Node, keys: Col
 
 
 def is_foreseen(action: str, resource: str, cluster: Cluster, keys: Collection[str]) -> bool:
-    """Say whether the plan allows for what Pacemaker would do when these keys change. Pure."""
-    if f"resource {resource}" in keys:  # it comes or goes
+    """Say whether crm_simulate's ``action`` on a ``resource`` is expected when these CIB ``keys`` change. Pure."""
+    if f"resource {resource}" in keys:  # it is added or removed
         return True
     banned = {ban[1] for ban in map(BAN.fullmatch, keys) if ban}
     if resource in banned or f"resource {resource}-clone meta clone-max" in keys:
@@ -358,7 +376,10 @@ def is_foreseen(action: str, resource: str, cluster: Cluster, keys: Collection[s
 
 
 async def _render(deployment: Deployment, topology: Topology, cluster: Cluster, node: Node) -> str:
-    """Return the pcs scripts' CIB. pcs is slow, so the result is cached, and the setup's file on ``node`` reused."""
+    """Return the CIB's XML that the topology wants, by running its pcs scripts on an empty CIB file on ``node``.
+
+    pcs is slow, so the result is cached on disk, and the file from the cluster's setup is reused if it matches.
+    """
     texts, agent = scripts(topology, cluster), helpers.name_agent(topology.helpers)
     digest = _digest("".join(texts.values()))
     cache = deployment.path / "cibs" / f"{digest}.xml"
@@ -387,6 +408,7 @@ async def _render(deployment: Deployment, topology: Topology, cluster: Cluster, 
 
 
 def _digest(script: str) -> str:
+    """Return the SHA-256 of a shell script without its comments and blank lines."""
     commands = (line for line in script.splitlines() if line and not line.startswith("#"))
     return hashlib.sha256("\n".join(commands).encode()).hexdigest()
 

@@ -88,7 +88,7 @@ def _sites_of(topology: Topology, cluster: Cluster) -> Iterator[Problem]:
 
 
 def lint_instances(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
-    """Yield problems with lost or blocked commits, failback, pairs, and keys that stock PAF can't honor."""
+    """Yield a topology's problems with lost or blocked commits, failback, two-node pairs, and stock PAF's limits."""
     yield from _replication(clusters)
     yield from _failback(topology, clusters)
     for cluster in clusters:
@@ -165,7 +165,7 @@ def _pairs(topology: Topology, cluster: Cluster) -> Iterator[Problem]:
 
 
 def _failback(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
-    """Yield the problems of automatic failback: it needs the helpers, and is risky with asynchronous replication."""
+    """Yield the problems of automatic failback: stock PAF can't do it safely, and it is risky if asynchronous."""
     for cluster in clusters:
         for instance in cluster.instances:
             if instance.failback != "automatic" or len(instance.nodes) < 2:
@@ -241,7 +241,10 @@ def _late_watchdogs(topology: Topology, cluster: Cluster) -> Iterator[Problem]:
 
 
 def lint_timeouts(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
-    """Yield a problem for each violated timing rule; a violation that several clusters share is yielded once."""
+    """Yield a problem for each rule between timeouts (token, watchdog, monitor and so on) that the clusters violate.
+
+    A violation that several clusters share is yielded once.
+    """
     reported = set()
     for cluster in clusters:
         yield from _late_watchdogs(topology, cluster)

@@ -47,7 +47,7 @@ LOCAL = ("simulation",)
 
 
 def first_sections() -> dict[str, str]:
-    """Return what shows whether a server has a cluster, and which."""
+    """Return name → shell command for the first survey of a server: its Corosync configuration, CIB and sbd."""
     query = limited(ASK_S, "cibadmin --query --scope configuration")
     return {
         "corosync": f"cat {COROSYNC}",
@@ -61,11 +61,14 @@ def first_sections() -> dict[str, str]:
 
 
 def _corosync(host: Host) -> Corosync:
+    """Parse a surveyed host's corosync.conf and corosync-cmapctl output."""
     return read_corosync(host["corosync"], host["cmap"])
 
 
 def read_files(files: Mapping[str, str]) -> list[Host]:
-    """Return the host that a CIB, corosync.conf and sbd's settings stand for; of several CIBs the newest counts.
+    """Turn file name → text of a CIB, corosync.conf and sbd's settings into one pseudo host, as if it were surveyed.
+
+    Without a CIB the list is empty, and of several CIBs the newest counts.
 
     Raises:
         InputError: a CIB is not well-formed, or corosync.conf is missing.
@@ -108,7 +111,10 @@ def cluster_name(host: Host) -> str:
 
 
 def _configuration(hosts: Sequence[Host]) -> tuple[Host, Corosync, Cib]:
-    """Return the node which hears the most others, and its configuration."""
+    """Return the surveyed host that sees the most Corosync members, with its Corosync configuration and its CIB.
+
+    An unreadable or unsupported CIB raises ``DeploymentError``.
+    """
     readable = [host for host in hosts if host["cib"].endswith("</configuration>")]
     if not readable:
         hint = (
@@ -147,7 +153,10 @@ def _refuse_unsupported(host: Host, cib: Cib) -> None:
 
 
 def more_sections(hosts: Sequence[Host]) -> dict[str, str]:
-    """Return what shows the instances, the ways between the machines, and what the loss of each node would do."""
+    """Return name → shell command for the second survey of an existing cluster, given the ``hosts``' first answers.
+
+    The commands probe PostgreSQL, name resolution, ports and fencing, and simulate the loss of each node.
+    """
     host, corosync, cib = _configuration(hosts)
     sections = survey.network_sections(corosync.places.values(), [database.port for database in cib.databases])
     sections["on boot"] = f"for unit in {' '.join(STACK)}; do systemctl -q is-enabled $unit && echo $unit; done"
@@ -161,7 +170,7 @@ def more_sections(hosts: Sequence[Host]) -> dict[str, str]:
 
 
 def account_of(hosts: Sequence[Host]) -> Account:
-    """Return the cluster in the words of a topology."""
+    """Describe the Pacemaker cluster on the surveyed ``hosts`` as the tables of a topology, with notes and risks."""
     host, corosync, cib = _configuration(hosts)
     account = survey.begin_account(corosync.places, hosts)
     taken = [member.name for member in account.members]
@@ -196,7 +205,11 @@ def account_of(hosts: Sequence[Host]) -> Account:
 
 
 def _read_outcomes(account: Account, host: Host, cib: Cib) -> list[simulation.Outcome]:
-    """Return what the scheduler has answered, unless it lacked a node or a constraint that may decide."""
+    """Return crm_simulate's results on ``host`` for the loss of each node; none if they are missing or unreliable.
+
+    They are unreliable if the simulation lacked a node or a constraint that may decide. ``account`` gets a note on a
+    missing node or answer.
+    """
     if absent := [member.known_as for member in account.members if member.known_as not in cib.nodes.values()]:
         account.unknown.append(f"the CIB doesn't have the node {absent[0]} of corosync.conf")
         return []
@@ -210,6 +223,10 @@ def _read_outcomes(account: Account, host: Host, cib: Cib) -> list[simulation.Ou
 def _instance(
     account: Account, cib: Cib, database: Database, outcomes: Sequence[simulation.Outcome], taken: list[str]
 ) -> Table:
+    """Return the topology's table for a PostgreSQL resource of an existing cluster: its nodes, port, VIPs and paths.
+
+    ``outcomes`` are crm_simulate's results. Risks are added to ``account``, and the VIPs' new names to ``taken``.
+    """
     judge_outcomes(account, cib, database, outcomes)
     judge_holds(account, cib, database)
     placed = {node for outcome in outcomes for node in outcome.nodes_of(database.name)}
@@ -227,7 +244,7 @@ def _instance(
 
     addresses = find_addresses(cib, database)
     first = [primitive for primitive in addresses.primary[:1] if address_of(primitive)]
-    found = database.found | {
+    discovered = database.found | {
         "restarts_in_place": None if cib.restarts_in_place(database) else False,
         "followers": [primitive.attrib["id"] for primitive in addresses.primary if primitive not in first] or None,
         "routed_vips": addresses.are_routed or None,
@@ -236,39 +253,48 @@ def _instance(
         "port": database.port,
         "primary_vip": next(map(vip, first), None),
         "standby_vips": [*map(vip, addresses.standby)] or None,
-    } | survey.instance_table(account, database.name, nodes or [member.name for member in account.members], found)
+    } | survey.instance_table(
+        account, database.name, nodes or [member.name for member in account.members], discovered
+    )
     if not database.is_paf:  # the agent sets synchronous_standby_names itself
-        is_switched = found.get("replication") == "switched"
+        is_switched = discovered.get("replication") == "switched"
         table["synchronous"] = (table["synchronous"] or survey.synchronous("*")) if is_switched else None
-        table["found"]["replication"] = found.get("replication")
+        table["found"]["replication"] = discovered.get("replication")
     return table
 
 
 def _watchdog(account: Account, cib: Cib) -> dict[str, int]:
-    """Return the timeouts of sbd where Pacemaker counts on it; the longest of any node. Source: sbd(8)."""
-    told = [host["sbd"] for host in (*account.hosts.values(), account.files) if host and host["sbd"]]
-    waits = seconds(cib.properties.get("stonith-watchdog-timeout"))
-    if not (told and waits):
+    """Return sbd's timeouts by topology key, the longest of any node; empty unless Pacemaker relies on sbd.
+
+    Source: sbd(8).
+    """
+    sbd_settings = [host["sbd"] for host in (*account.hosts.values(), account.files) if host and host["sbd"]]
+    wait_s = seconds(cib.properties.get("stonith-watchdog-timeout"))
+    if not (sbd_settings and wait_s):
         return {}
-    if account.files and told == ["on"]:
+    if account.files and sbd_settings == ["on"]:
         account.notes.append("the files don't have sbd's settings; watchdog_s is sbd's default")
 
     def longest(pattern: str, default: int) -> int:
-        return max(int((default, *re.findall(pattern, text))[-1]) for text in told)
+        return max(int((default, *re.findall(pattern, text))[-1]) for text in sbd_settings)
 
     watchdog = longest(r"SBD_WATCHDOG_TIMEOUT=['\"]?(\d+)", 5)
     return {
         "watchdog_s": watchdog,
         "sbd_servant_s": longest(r"SBD_OPTS=.*-I *(\d+)", 3),
-        "stonith_watchdog_timeout_ms": round(1000 * (waits if waits > 0 else 2 * watchdog)),
+        "stonith_watchdog_timeout_ms": round(1000 * (wait_s if wait_s > 0 else 2 * watchdog)),
     }
 
 
 def _timeouts(account: Account, cib: Cib) -> dict[str, int]:
-    """Return those of the first instance, for a topology has one set; what others have instead is noted."""
+    """Return topology key → timeout for an existing cluster's operations, fencing device and dc-deadtime.
+
+    A topology has one set of timeouts, so the first instance's count. Other instances' values, and values that are
+    cut to the maximum, are noted in ``account``.
+    """
     first, *others = (_whole(_of_database(account, cib, database)) for database in cib.databases)
-    for database, own in zip(cib.databases[1:], others, strict=True):
-        if differing := [f"{key} = {value}" for key, value in own.items() if first.get(key) != value]:
+    for database, timeouts_of_other in zip(cib.databases[1:], others, strict=True):
+        if differing := [f"{key} = {value}" for key, value in timeouts_of_other.items() if first.get(key) != value]:
             account.notes.append(f"{database.name} has its own timeouts: {', '.join(differing)}")
     timeouts = {"dc_deadtime_s": seconds(cib.properties.get("dc-deadtime", "20"))}
     for device in fencing.find_devices(cib)[:1]:
@@ -283,23 +309,28 @@ def _timeouts(account: Account, cib: Cib) -> dict[str, int]:
 
 
 def _whole(timeouts: Mapping[str, float]) -> dict[str, int]:
+    """Return the positive ``timeouts``, rounded up to integers."""
     return {key: math.ceil(value) for key, value in timeouts.items() if value > 0}
 
 
 def _of_database(account: Account, cib: Cib, database: Database) -> dict[str, float]:
-    own: dict[str, float] = {}
-    own["monitor_primary_s"], own["monitor_timeout_s"] = cib.operation(database.primitive, "monitor", promoted=True)
-    own["monitor_standby_s"] = cib.operation(database.primitive, "monitor")[0]
+    """Return topology key → timeout of an existing instance, from its CIB operations and its WAL settings."""
+    timeouts: dict[str, float] = {}
+    timeouts["monitor_primary_s"], timeouts["monitor_timeout_s"] = cib.operation(
+        database.primitive, "monitor", promoted=True
+    )
+    timeouts["monitor_standby_s"] = cib.operation(database.primitive, "monitor")[0]
     for action in ("start", "stop", "promote", "demote", "notify"):
-        own[f"{action}_timeout_s"] = cib.operation(database.primitive, action)[1]
-    own = installed.with_first_aid(own, installed.read_installed(account.hosts.values()), database)
+        timeouts[f"{action}_timeout_s"] = cib.operation(database.primitive, action)[1]
+    timeouts = installed.with_first_aid(timeouts, installed.read_installed(account.hosts.values()), database)
     for vip in find_addresses(cib, database).primary[:1]:
-        own["vip_monitor_s"], own["vip_timeout_s"] = cib.operation(vip, "monitor")
+        timeouts["vip_monitor_s"], timeouts["vip_timeout_s"] = cib.operation(vip, "monitor")
     values = survey.leading(account, database.name)[1].get("values", {})
-    return own | {f"{name}_ms": int(value) for name, value in values.items() if name.startswith("wal_")}
+    return timeouts | {f"{name}_ms": int(value) for name, value in values.items() if name.startswith("wal_")}
 
 
 def _notes(corosync: Corosync, cib: Cib) -> Iterator[str]:
+    """Yield a line for each Corosync option, property, resource or constraint that a topology file can't express."""
     for key, value in sorted(corosync.keys.items()):
         if re.search(r"^quorum\.(wait_for_all|last_man_standing|.*algorithm|.*\.mode)$|ring[1-7]_addr", key):
             yield f"corosync: {key} = {value}"
@@ -310,7 +341,10 @@ def _notes(corosync: Corosync, cib: Cib) -> Iterator[str]:
         yield f"resource default {name} = {value}"
     addresses = [find_addresses(cib, database) for database in cib.databases]
     devices = {device.attrib["id"]: device for device in fencing.find_devices(cib)}
-    known = [*devices.values(), *(vip for own in addresses for vip in (*own.primary, *own.standby))]
+    known = [
+        *devices.values(),
+        *(vip for of_instance in addresses for vip in (*of_instance.primary, *of_instance.standby)),
+    ]
     for name, primitive in cib.primitives.items():
         if primitive not in known and primitive.get("type") not in AGENTS:
             yield f"resource {name} has the agent {agent_of(primitive)}"
@@ -322,7 +356,7 @@ def _notes(corosync: Corosync, cib: Cib) -> Iterator[str]:
 
 
 def failover_rules(instance: Instance) -> list[EventRule]:
-    """Return the rules of trials, with the instance's own names, and for any node that was lost."""
+    """Return the patterns of the journal lines that mark a failover's phases, for this instance and any lost node."""
     vip = instance.primary_vip
     names = {
         "INSTANCE": re.escape(instance.resource),

@@ -66,12 +66,12 @@ class NodeView:
 
     @property
     def has_our_helpers(self) -> bool:
-        """Whether ``apply`` has installed helpers; others were installed by hand, and are never removed."""
+        """Whether ``apply`` installed tuchanka's agent and add-ons here; ones installed by hand are not removed."""
         return installed.MARK in self.settings.splitlines()
 
 
 async def _inspect_node(machine: Node, cluster: Cluster, timing: Timing) -> NodeView:
-    """Read a node's corosync.conf, its running timeouts, and the state of its helpers."""
+    """Read a node's corosync.conf, Corosync's running timeouts, and which of tuchanka's Pacemaker add-ons it has."""
     sections = installed.SECTIONS | {
         "cmap": limited(ASK_S, "corosync-cmapctl runtime.config.totem."),
         "device": limited(ASK_S, "corosync-qdevice-tool -sv"),
@@ -94,7 +94,10 @@ def _diff(old: str, new: str) -> tuple[str, ...]:
 
 
 def find_helper_changes(view: NodeView, wanted: Mapping[str, File]) -> dict[str, File | None]:
-    """Return path → new file, or ``None`` for a file that goes. Pure."""
+    """Return path → new content for each of tuchanka's Pacemaker add-ons that differs on a node from ``wanted``.
+
+    A file that is to be removed maps to ``None``. Pure.
+    """
     changes: dict[str, File | None] = {
         path: file
         for path, file in wanted.items()
@@ -106,7 +109,10 @@ def find_helper_changes(view: NodeView, wanted: Mapping[str, File]) -> dict[str,
 def _adjust_helpers(
     tools: Tools, view: NodeView, wanted: Mapping[str, File], *, is_in_use: bool
 ) -> Iterator[Adjustment]:
-    """Yield the step that updates tuchanka's helper files on a node, in maintenance if the agent ``is_in_use``."""
+    """Yield the step that updates tuchanka's resource agent and add-ons on a node, if they differ from ``wanted``.
+
+    If the agent ``is_in_use``, the node is in maintenance meanwhile.
+    """
     if not (changes := find_helper_changes(view, wanted)):
         return
     lines = [
@@ -209,7 +215,10 @@ class CibChange:
 
 
 def change_cib(live: str, cluster: Cluster, timing: Timing, found_wait_ms: float | None) -> CibChange:
-    """Return the live CIB and its edited versions; ``found_wait_ms`` is its stonith-watchdog-timeout. Pure."""
+    """Return the ``live`` CIB's XML, a version with the wanted timeouts, and one with the wanted agents too. Pure.
+
+    ``found_wait_ms`` is the live stonith-watchdog-timeout; with ``None`` that is left alone.
+    """
     tree = fromstring(live)  # noqa: S314 - Pacemaker wrote it, on the user's own server
     section, old = next(tree.iter("configuration")), tostring(tree, encoding="unicode")
     editing.edit_timeouts(section, cluster, timing)
@@ -221,6 +230,7 @@ def change_cib(live: str, cluster: Cluster, timing: Timing, found_wait_ms: float
 
 
 async def _read_cib(machine: Node) -> str:
+    """Return the live CIB's XML, with the values of secrets blanked."""
     script = f'cib=$({limited(ASK_S, "cibadmin --query")}); printf "%s\\n" "$cib" | {WITHOUT_SECRETS}'
     return (await machine.run(["sh", "-ec", script, "cibadmin"])).stdout
 
@@ -257,10 +267,17 @@ async def _write_cib(
 
 
 async def compare(deployment: Deployment, cluster: Cluster, found: Topology) -> Comparison:
-    """Return the steps that bring an adopted cluster from the ``found`` to the wanted timeouts, and refusals."""
+    """Return the ordered steps that give an adopted cluster the wanted timeouts and add-ons, and reasons to refuse.
+
+    ``found`` is the topology that was read from the running cluster. Nothing is changed. The "helpers" are tuchanka's
+    resource agent and its other additions to Pacemaker.
+    """
     timing, machines = timing_of(deployment.topology, cluster), deployment.nodes(cluster)
-    looks = await together(*(_inspect_node(machine, cluster, timing) for machine in machines))
-    views, live = dict(zip((machine.name for machine in machines), looks, strict=True)), await _read_cib(machines[0])
+    inspections = await together(*(_inspect_node(machine, cluster, timing) for machine in machines))
+    views, live = (
+        dict(zip((machine.name for machine in machines), inspections, strict=True)),
+        await _read_cib(machines[0]),
+    )
     written = next(fromstring(live).iter("configuration"))  # noqa: S314 - Pacemaker wrote it
     live_cib, wanted = read_cib(written), editing.render_helpers(cluster, timing)
     refusals = [

@@ -46,7 +46,7 @@ def list_paf_instances(cluster: Cluster) -> list[Instance]:
 
 
 def render_helpers(cluster: Cluster, timing: Timing) -> dict[str, File]:
-    """Return path → file of an adopted cluster's helpers; empty with stock PAF."""
+    """Return path → file of tuchanka's resource agent and add-ons for an adopted cluster; empty with stock PAF."""
     if timing.helpers.stock:
         return {}
     files = helpers.render_helper_files(cluster, timing, is_adopted=True)
@@ -58,14 +58,17 @@ def render_helpers(cluster: Cluster, timing: Timing) -> dict[str, File]:
 
 
 def list_helper_paths(cluster: Cluster, timing: Timing) -> list[str]:
-    """Return every path that any helper may have."""
+    """Return the paths of tuchanka's resource agent and all its Pacemaker add-ons, whether or not they are wanted."""
     return sorted(render_helpers(cluster, replace(timing, helpers=ALL)))
 
 
 def find_refusals(
     cluster: Cluster, timing: Timing, cib: Cib, *, found: Mapping[str, float], asked: Mapping[str, float]
 ) -> Iterator[tuple[str, str]]:
-    """Yield (problem, hint) for unsupported changes. ``found`` are the live timeouts, ``asked`` the user's."""
+    """Yield (problem, hint) for each wanted change that ``apply`` cannot make safely in an adopted cluster.
+
+    ``found`` are the live timeouts, ``asked`` the user's. The "helpers" are tuchanka's agent and Pacemaker add-ons.
+    """
     instances = list_paf_instances(cluster)
     fixed = [*FIXED, *(key for key in found if OF_OPERATIONS.fullmatch(key) and not instances)]
     if lines := [f"{key} = {found[key]:g}" for key in fixed if key in found and found[key] != getattr(timing, key)]:
@@ -87,10 +90,14 @@ def find_refusals(
 
 
 def find_shared_definitions(configuration: Element, cluster: Cluster) -> Iterator[tuple[str, str]]:
-    """Yield a refusal for each instance or VIP that shares a part of its definition with another resource."""
-    ours = {name for own in list_paf_instances(cluster) for name in (own.resource, *(v.resource for v in own.vips))}
+    """Yield (problem, hint) for each instance or VIP that can't be edited alone, as its CIB definition is shared."""
+    ours = {
+        name
+        for resource in list_paf_instances(cluster)
+        for name in (resource.resource, *(v.resource for v in resource.vips))
+    }
     referred = {element.get("id-ref") for element in configuration.iterfind(".//*[@id-ref]")}
-    for primitive in (own for own in configuration.iter("primitive") if own.get("id") in ours):
+    for primitive in (resource for resource in configuration.iter("primitive") if resource.get("id") in ours):
         shares = any(part.get("id-ref") or part.get("id", "") in referred for part in primitive.iter())
         if shares or primitive.get("template"):
             what = f"{primitive.get('id')} shares a template or an id-ref with other resources"
@@ -122,7 +129,10 @@ def edit_timeouts(configuration: Element, cluster: Cluster, timing: Timing) -> N
 
 
 def edit_fencing_wait(configuration: Element, found_ms: float, wanted_ms: int) -> None:
-    """Set stonith-watchdog-timeout; for a shorter one, make nodes reset without stopping resources first."""
+    """Change stonith-watchdog-timeout in the CIB element from ``found_ms`` to ``wanted_ms``.
+
+    For a shorter one, also make a node without quorum reset at once, instead of stopping its resources first.
+    """
     if wanted_ms != found_ms:
         _set_property(configuration, "stonith-watchdog-timeout", f"{wanted_ms}ms")
     if wanted_ms < found_ms:
@@ -158,6 +168,10 @@ def edit_agents(configuration: Element, cluster: Cluster, timing: Timing) -> lis
 def _set_operation(
     cib: Cib, primitive: Element, name: str, interval_s: int, timeout_s: int, *, promoted: bool = False
 ) -> None:
+    """Set the interval and timeout of a resource's operation ``name`` in place; a missing operation is added.
+
+    ``promoted`` selects the monitor of the promoted role. Equal values keep their spelling.
+    """
     if tuple(map(math.ceil, cib.operation(primitive, name, promoted=promoted))) == (interval_s, timeout_s):
         return
 
@@ -177,6 +191,7 @@ def _set_operation(
 
 
 def _set_property(configuration: Element, name: str, value: str) -> None:
+    """Set a cluster property in the CIB element, under its newer name ``fencing-…`` if the CIB uses that."""
     options = next(configuration.iter("crm_config"))
     renamed = re.sub(r"^(stonith|fence)-", "fencing-", name)  # its name from Pacemaker 3.0.2 on
     is_renamed = options.find(f".//nvpair[@name='{renamed}']") is not None
@@ -184,13 +199,16 @@ def _set_property(configuration: Element, name: str, value: str) -> None:
 
 
 def _set_pair(parent: Element, tag: str, name: str, value: str) -> None:
-    """Set a value in each set without a rule that has it, or else in the first of these sets."""
+    """Set the nvpair ``name`` in the attribute sets ``tag`` of a CIB element, ignoring sets that have a rule.
+
+    If no set has the nvpair, it is added to the first set, which is created if necessary.
+    """
     groups = [group for group in parent.iterfind(tag) if group.find("rule") is None]
-    there = [pair for group in groups for pair in group.iterfind(f"nvpair[@name='{name}']")]
-    if not there:
+    nvpairs = [pair for group in groups for pair in group.iterfind(f"nvpair[@name='{name}']")]
+    if not nvpairs:
         group = groups[0] if groups else SubElement(parent, tag, id=f"{parent.get('id', 'cib')}-tuchanka")
-        there = [SubElement(group, "nvpair", id=f"{group.get('id')}-{name}", name=name)]
-    for pair in there:
+        nvpairs = [SubElement(group, "nvpair", id=f"{group.get('id')}-{name}", name=name)]
+    for pair in nvpairs:
         pair.set("value", value)
 
 
@@ -213,7 +231,10 @@ def edit_corosync(text: str, timing: Timing) -> str:
 
 
 def _set_line(lines: list[str], key: list[str], value: int) -> None:
-    """Replace the key's line, or add it at the end of its section, which is added if it is missing."""
+    """Set a value in the ``lines`` of corosync.conf in place; ``key`` is its path, such as ["totem", "token"].
+
+    A missing line is added at the end of its section, and a missing section is added too.
+    """
     path: list[str] = []
     end, depth = len(lines), 0
     for number, line in enumerate(map(str.strip, lines)):

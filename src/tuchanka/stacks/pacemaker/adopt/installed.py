@@ -22,7 +22,10 @@ TIMEOUTS = {
 
 
 def read_installed(hosts: Iterable[Host]) -> dict[str, str]:
-    """Return the first host's helpers.conf as name → value; empty unless ``apply`` wrote it on every host."""
+    """Return name → value from helpers.conf, the settings of tuchanka's Pacemaker add-ons, on the first host.
+
+    The result is empty unless ``apply`` wrote that file on every host.
+    """
     texts = [host["helpers"] for host in hosts]
     if not texts or not all(MARK in text.splitlines() for text in texts):
         return {}
@@ -30,22 +33,29 @@ def read_installed(hosts: Iterable[Host]) -> dict[str, str]:
 
 
 def has_own_agent(settings: Mapping[str, str], database: Database) -> bool:
-    """Say whether an instance uses tuchanka's resource agent, and the helpers' ``settings`` are installed."""
+    """Say whether a resource uses tuchanka's agent, and the agent's ``settings`` (helpers.conf) are installed."""
     return bool(settings) and database.primitive.get("provider") == "tuchanka"
 
 
 def describe_helpers(settings: Mapping[str, str], databases: Iterable[Database]) -> Table:
-    """Return the table ``[helpers]``. A cluster with only some of the helpers counts as stock, which is slower."""
+    """Return the topology's table ``[helpers]``: ``stock`` is false if tuchanka's Pacemaker add-ons are installed.
+
+    ``settings`` is their helpers.conf. A cluster with only some of them counts as stock PAF, which is slower.
+    """
     has_first_aid = any(_has_first_aid(settings, database) for database in databases)
     return {"stock": not (has_first_aid and "WATCH_PATIENCE_S" in settings)}
 
 
 def _has_first_aid(settings: Mapping[str, str], database: Database) -> bool:
+    """Say whether a resource uses tuchanka's agent with "first aid": it restarts crashed or hung servers in place."""
     return has_own_agent(settings, database) and "FIRST_AID_HANG_S" in settings
 
 
 def with_first_aid(timeouts: dict[str, float], settings: Mapping[str, str], database: Database) -> dict[str, float]:
-    """Convert the CIB's timeouts to topology keys; the CIB's are longer if the agent restarts hung servers."""
+    """Return the CIB's ``timeouts`` (by topology key), corrected if tuchanka's agent restarts hung servers itself.
+
+    The CIB's values are then longer than the topology's, which are read from the agent's ``settings`` or calculated.
+    """
     if not _has_first_aid(settings, database):
         return timeouts
     installed = {key: float(text) for name, key in TIMEOUTS.items() if (text := settings.get(name, "")).isdecimal()}

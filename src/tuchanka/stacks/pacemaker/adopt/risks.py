@@ -73,8 +73,8 @@ def _check_corosync(account: Account, corosync: Corosync, cib: Cib) -> Iterator[
         for node, host in account.hosts.items()
     }
     running = {node: {*map(account.node, view.joined)} for node, view in views.items() if view.joined}
-    for node, hears in running.items():
-        if unheard := [other for other in running if other > node and other not in hears]:
+    for node, peers in running.items():
+        if unheard := [other for other in running if other > node and other not in peers]:
             what = f"Corosync runs on {node} and on {' and '.join(unheard)}, but they can't communicate"
             yield report_risk(what, "open UDP port 5405 in the firewall, and compare /etc/corosync/authkey")
     for node, host in account.hosts.items():
@@ -170,7 +170,10 @@ def _judge_on_fail(cib: Cib, database: Database) -> Iterator[Problem]:
 
 
 def judge_holds(account: Account, cib: Cib, database: Database) -> None:
-    """Record in ``account.no_failover`` that a CIB file leaves an instance unmanaged; on servers, status does."""
+    """Record in ``account.no_failover`` that maintenance or is-managed keeps Pacemaker from recovering an instance.
+
+    This applies only to a cluster that is read from files; on live servers, ``status`` reports it.
+    """
     for name, value in (cib.properties | cib.meta(database)).items():
         if account.files and name in HOLDS and is_true(value) != (name == "is-managed"):
             why = f"Pacemaker does not recover {database.name} while {name} is {value}"
@@ -192,7 +195,11 @@ def _find_holds(cib: Cib) -> Iterator[Problem]:
 
 
 def judge_outcomes(account: Account, cib: Cib, database: Database, outcomes: Sequence[Outcome]) -> None:
-    """Add to the account the losses after which the scheduler leaves an instance without a primary or its address."""
+    """Record in a surveyed cluster's ``account`` what crm_simulate's ``outcomes`` show to be wrong with an instance.
+
+    These are no promotion at all, a VIP that does not follow the primary, and nodes whose loss leaves no primary or
+    VIP.
+    """
     relevant = [outcome for outcome in outcomes if outcome.database == database.name]
     primaries = {outcome.wanted: outcome.primary for outcome in relevant if not outcome.lost}
     if relevant and not any(primaries.values()):

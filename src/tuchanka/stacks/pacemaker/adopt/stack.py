@@ -28,19 +28,19 @@ from tuchanka.topology.types import Cluster
 async def _with_followers(deployment: Deployment, cluster: Cluster, state: PacemakerState) -> PacemakerState:
     """Return the state with a finding for each resource that should run beside a primary, but does not."""
     instances = []
-    for seen in state.instances:
-        found, primary, lacking = cluster.instance(seen.name).found, seen.primary, list[Finding]()
-        if found and found.followers and primary and not state.node(primary).silent:
+    for observed in state.instances:
+        adopted, primary, lacking = cluster.instance(observed.name).found, observed.primary, list[Finding]()
+        if adopted and adopted.followers and primary and not state.node(primary).silent:
             answers, _ = await apart(ask(deployment.machine(primary), "crm_mon --output-as=xml", timeout=ASK_S))
             for view in filter(None, (crm.parse(answer.stdout, cluster.node_names) for answer in answers)):
-                absent = (name for name in found.followers if (name, primary) not in view.roles)
+                absent = (name for name in adopted.followers if (name, primary) not in view.roles)
                 lacking += (
                     Finding("address", f"runs without {name}", "run 'crm_mon' for the cause") for name in absent
                 )
         copies = (
-            replace(copy, found=(*copy.found, *lacking)) if copy.node == primary else copy for copy in seen.copies
+            replace(copy, found=(*copy.found, *lacking)) if copy.node == primary else copy for copy in observed.copies
         )
-        instances.append(replace(seen, copies=tuple(copies)))
+        instances.append(replace(observed, copies=tuple(copies)))
     return replace(state, instances=tuple(instances))
 
 
@@ -57,21 +57,27 @@ class AdoptedPacemaker(Pacemaker):
     """Only the members that ``api.opening`` permits for an adopted cluster are replaced."""
 
     async def observe(self, deployment: Deployment, cluster: Cluster, *, thorough: bool = False) -> PacemakerState:
-        """Ask Pacemaker, Corosync and PostgreSQL on every node."""
+        """Return the cluster's state from Pacemaker, Corosync and PostgreSQL; ``thorough`` adds readiness checks."""
         state = await nodes.observe(deployment, cluster, thorough=thorough)
         if not thorough:
             return state
         return await _with_followers(deployment, cluster, await complete_state(deployment, cluster, state))
 
     async def switch_over(self, deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
-        """Ban the primary from all other nodes until it has moved: the agents use their scores differently."""
+        """Move the primary to ``switch.target`` by banning that role from all other nodes until it has moved.
+
+        Scores are not used, because the agents treat them differently. With the agent pgsql, the former primary is
+        then rejoined as a standby. A leftover constraint raises ``SwitchoverRefused``.
+        """
         instance, contact = cluster.instance(switch.instance), await control.find_contact(deployment, cluster)
         tools = Tools(deployment.machine(switch.target), cluster)
         others = [*(node for node in instance.nodes if node not in {switch.source, switch.target}), switch.source]
-        for left in contact.state.constraints:
-            if left.resource in {instance.resource, clone_of(instance)}:
-                hint = f"run 'crm_resource --clear --resource {left.resource}' on a node"
-                raise SwitchoverRefused(f"the constraint {left.name} is in force", where=instance.name, hint=hint)
+        for constraint in contact.state.constraints:
+            if constraint.resource in {instance.resource, clone_of(instance)}:
+                hint = f"run 'crm_resource --clear --resource {constraint.resource}' on a node"
+                raise SwitchoverRefused(
+                    f"the constraint {constraint.name} is in force", where=instance.name, hint=hint
+                )
 
         def missing(state: PacemakerState) -> str:
             target = state.instance(instance.name).copy(switch.target)
@@ -152,7 +158,7 @@ class AdoptedPacemaker(Pacemaker):
     async def plan_cold_start(
         self, deployment: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress
     ) -> ColdStart | None:
-        """Return ``None``: an adopted cluster has no cold start, so a restore without a primary is refused."""
+        """Return ``None``: tuchanka picks no primary for an adopted cluster, so a restore without one is refused."""
         return None
 
     async def plan_restore(
@@ -171,7 +177,10 @@ class AdoptedPacemaker(Pacemaker):
     async def restore_all(
         self, deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool, away: Sequence[str]
     ) -> tuple[PlannedStep, ...]:
-        """Restore each node that is not ``away``, and return the steps; ``force`` may overwrite unique data."""
+        """Rejoin the failed copies as standbys on all nodes except those named in ``away``; return the steps taken.
+
+        ``force`` allows overwriting data that no other copy has.
+        """
         steps: list[PlannedStep] = []
         for node in (node.name for node in cluster.nodes if node.name not in away):
             plan = await AdoptedRestorer(deployment, cluster, node, force=force).offer()
@@ -184,7 +193,9 @@ class AdoptedPacemaker(Pacemaker):
         """Wait for the primaries, restore the failed nodes, and wait until the cluster is healthy."""
 
         def missing(state: PacemakerState) -> str:
-            return next((f"{seen.name} has no primary" for seen in state.instances if not seen.primary), "")
+            return next(
+                (f"{instance.name} has no primary" for instance in state.instances if not instance.primary), ""
+            )
 
         with progress.step("healthy", cluster.name) as note:
             await control.wait_for(deployment, cluster, missing, "a primary", note)

@@ -46,7 +46,7 @@ class Tools:
         await self._on_resource("--ban", instance, node)
 
     async def lift_ban(self, instance: Instance, node: str) -> None:
-        """Remove either kind of ban."""
+        """Remove the constraint that bans an instance, or only its primary role, from a node."""
         await self._on_resource("--clear", instance, node)
 
     async def forget_failures(self, instance: Instance, node: str) -> None:

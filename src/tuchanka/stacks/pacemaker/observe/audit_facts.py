@@ -22,8 +22,8 @@ OFF = {("standby", "off"), ("maintenance", "off"), ("maintenance", "false"), ("m
 
 
 def script(cluster: Cluster, node: str, moment: Moment) -> str:
-    """Return the shell script that shows a node's facts."""
-    own = {
+    """Return the shell script that prints a node's quorum, CIB, daemons, crashes and servers around a fault test."""
+    of_pacemaker = {
         "quorum": limited(3, "corosync-quorumtool -s"),
         "crm": limited(5, "crm_mon --output-as=xml --one-shot --failcounts --show-node-attributes"),
         "cib": limited(5, "cibadmin --query --scope configuration"),
@@ -31,13 +31,13 @@ def script(cluster: Cluster, node: str, moment: Moment) -> str:
     # A keeper stops corosync-qdevice while its node is running alone.
     only_pairs = all(instance.is_pair for instance in cluster.instances)
     daemons = DAEMONS.replace("corosync-qdevic|", "") if only_pairs else DAEMONS
-    return side_by_side(own | node_facts.sections(cluster, node, moment, daemons, CORES))
+    return side_by_side(of_pacemaker | node_facts.sections(cluster, node, moment, daemons, CORES))
 
 
 def read(cluster: Cluster, node: str, text: str, watchdog: str) -> NodeFacts:
-    """Return the facts that the script's output shows; what it doesn't show is left out."""
+    """Parse the output ``text`` of ``script`` into a node's facts around a fault test; missing parts are left out."""
     shown = read_sections(text)
-    own = [instance.name for instance in cluster.instances if node in instance.nodes]
+    instances = [instance.name for instance in cluster.instances if node in instance.nodes]
     view = parse(shown.get("crm", ""))
     return replace(
         node_facts.read(cluster, shown),
@@ -46,16 +46,17 @@ def read(cluster: Cluster, node: str, text: str, watchdog: str) -> NodeFacts:
         fail_counts=None
         if view is None
         else {resource: count for (resource, name), count in view.fail_counts.items() if name == node},
-        scores=None if view is None else {name: view.scores.get((name, node)) for name in own},
+        scores=None if view is None else {name: view.scores.get((name, node)) for name in instances},
         settings=_settings(shown.get("cib", "")),
     )
 
 
 def _quorum(cluster: Cluster, text: str) -> QuorumFacts | None:
+    """Parse the output of ``corosync-quorumtool -s``; ``None`` if it is empty."""
     if not text:
         return None
-    seen = read_quorum(text, witness=cluster.witness)
-    return QuorumFacts(seen.quorate, seen.votes, seen.expected, seen.device)
+    quorum = read_quorum(text, witness=cluster.witness)
+    return QuorumFacts(quorum.quorate, quorum.votes, quorum.expected, quorum.device)
 
 
 def _settings(text: str) -> Mapping[str, str] | None:

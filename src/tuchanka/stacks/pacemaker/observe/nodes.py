@@ -24,16 +24,16 @@ LINES = 200
 
 
 def report_script(cluster: Cluster, node: str, watchdog: WatchdogState = "unknown", *, thorough: bool = False) -> str:
-    """Return the shell script that shows how a node is; ``thorough``: also whether its copies are ready.
+    """Return the shell script that prints a node's status; ``thorough`` adds whether its copies could be promoted.
 
-    How its ``watchdog`` is need not be asked where the provider knows.
+    sbd is asked only if the state of the ``watchdog`` is not already known from the machine's provider.
     """
     sections = report_sections(cluster, node) | (readiness.sections(cluster, node) if thorough else {})
     return side_by_side({name: script for name, script in sections.items() if name != "sbd" or watchdog == "unknown"})
 
 
 def report_sections(cluster: Cluster, node: str) -> dict[str, str]:
-    """Return section → the shell command that shows it."""
+    """Return name → shell command for each part of a node's status: Pacemaker, quorum, fencing and PostgreSQL."""
     return {
         "stack": limited(3, "systemctl is-active corosync pacemaker"),
         "sbd": limited(3, "systemctl is-active sbd"),

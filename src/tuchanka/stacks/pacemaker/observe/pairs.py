@@ -30,7 +30,10 @@ class KeeperReport:
 
 
 def list_sections(cluster: Cluster, node: str) -> dict[str, str]:
-    """Return section → the shell command that prints pair-keeper's state files, for each pair on the node."""
+    """Return section → the shell command that prints pair-keeper's state files, for each pair on the node.
+
+    pair-keeper is the daemon that lets a two-node synchronous primary commit alone when its standby is lost.
+    """
     pairs = (PairFiles(pair.name) for pair in cluster.instances if pair.is_pair and node in pair.nodes)
     return {
         f"pair {files.instance}": f"echo $(stat --format=%Y {files.sole} || echo -; date +%s; "
@@ -49,6 +52,10 @@ def read_keepers(sections: Mapping[str, str]) -> dict[str, KeeperReport]:
 
 
 def _read_keeper(text: str) -> KeeperReport:
+    """Parse one node's state of a synchronous pair: a line of times, then pair-keeper's JSON status if it runs.
+
+    The first time is since when the copy has been committing without its standby, or "-".
+    """
     times, _, report = text.partition("\n")
     since, *numbers = times.split(" ")
     status = json.loads(report) if report.endswith("}") else {}
@@ -78,12 +85,15 @@ def _read_time_alone(since: str, numbers: list[str]) -> TimeAlone | None:
 
 
 def judge_pair(instance: InstanceState, keepers: Mapping[str, KeeperReport]) -> PairState | None:
-    """Return a synchronous pair's state from node → pair-keeper's report, if any; ``None`` if it is unknown."""
-    sole = tuple(node for node, keeper in keepers.items() if keeper.sole_since is not None)
+    """Return whether a two-node synchronous instance is synchronous, running alone or waiting; ``None`` if unknown.
+
+    ``keepers`` maps each node to the report of its pair-keeper, the daemon that switches synchronous replication.
+    """
+    ran_alone = tuple(node for node, keeper in keepers.items() if keeper.sole_since is not None)
     if instance.primary:
         state = _judge_with_primary(instance, instance.primary, keepers)
     else:
-        state = _judge_without_primary(instance, sole, keepers) if keepers else None
+        state = _judge_without_primary(instance, ran_alone, keepers) if keepers else None
     if state and (cause := keepers.get(instance.primary or "", KeeperReport()).blocked):
         says = "blocks commits"
         if state.mode == "alone":
@@ -91,13 +101,17 @@ def judge_pair(instance: InstanceState, keepers: Mapping[str, KeeperReport]) -> 
         hint, remedy = advise(f"correct the cause; {{}} on {instance.primary} has the details", *JOURNAL)
         state = replace(state, says=f"{says} ({cause})", hint=hint, remedy=remedy, blocked=True)
     time_alone = {node: keeper.time_alone for node, keeper in keepers.items() if keeper.time_alone}
-    return state and replace(state, sole=sole, time_alone=time_alone)
+    return state and replace(state, sole=ran_alone, time_alone=time_alone)
 
 
 def _judge_with_primary(
     instance: InstanceState, primary: str, keepers: Mapping[str, KeeperReport]
 ) -> PairState | None:
-    """Return whether a pair is synchronous, alone or waiting; ``None`` without the primary's report or a standby."""
+    """Return whether a synchronous pair with a ``primary`` is synchronous, commits without its standby, or waits.
+
+    ``keepers`` maps nodes to their pair-keeper daemon's report. Without the primary's, or without a standby, the
+    result is ``None``.
+    """
     standby = next((copy for copy in instance.copies if copy.node != primary), None)
     keeper = keepers.get(primary)
     if keeper is None or standby is None:
@@ -119,7 +133,10 @@ def _judge_with_primary(
 
 
 def _judge_synchronous(primary: str, own: KeeperReport, name: str, other: KeeperReport) -> PairState:
-    """Return the state of a synchronous pair with the standby ``name``, and what would hinder a failover."""
+    """Return the status of a pair that replicates synchronously, with what would hinder a failover.
+
+    ``own`` is the report of pair-keeper on the node ``primary``, and ``other`` that on the standby's node ``name``.
+    """
     for node, keeper, consequence in ((name, other, "take over"), (primary, own, "go on alone")):
         if why := _find_weakness(keeper):
             says = f"is synchronous, but {node} could not {consequence} ({why})"
@@ -132,7 +149,10 @@ def _judge_synchronous(primary: str, own: KeeperReport, name: str, other: Keeper
 
 
 def _find_weakness(keeper: KeeperReport) -> str:
-    """Return why this copy could not continue without its peer; empty if it could."""
+    """Return why a synchronous pair's node could not continue without its peer; empty if it could.
+
+    ``keeper`` is its daemon's report; the ``ticket`` is the peer's assurance that it has not committed alone.
+    """
     if not keeper.runs:
         return "pair-keeper does not run there"
     if not keeper.complete:
@@ -143,7 +163,11 @@ def _find_weakness(keeper: KeeperReport) -> str:
 def _judge_without_primary(
     instance: InstanceState, sole: tuple[str, ...], keepers: Mapping[str, KeeperReport]
 ) -> PairState:
-    """Return what a pair without a primary waits for; ``sole`` are the nodes that are marked as having run alone."""
+    """Return the status of a synchronous pair that has no primary: which node it waits for, and why.
+
+    ``sole`` are the nodes that have committed without a standby; ``keepers`` has the reports of the nodes'
+    pair-keepers.
+    """
     nodes = [copy.node for copy in instance.copies]
     for node in (node for node in sole if keepers[node].outdated):
         says = (

@@ -238,7 +238,7 @@ def findings(
     found: FoundInstance | None = None,
     wanted_listens: str = "*",
 ) -> Iterator[Finding]:
-    """Yield the findings of the thorough checks for one copy; ``inspected`` maps each node to its inspection.
+    """Yield what would keep one copy from being promoted or restarted; ``inspected`` maps nodes to probe results.
 
     ``found`` describes an adopted instance, and ``wanted_listens`` is the intended ``listen_addresses``.
     """

@@ -79,7 +79,7 @@ class NodeReport:
 def read_report(
     text: str, power: PowerState = "on", watchdog: WatchdogState = "unknown", names: Mapping[str, str] | None = None
 ) -> NodeReport:
-    """Read what the node's script wrote; ``power`` and ``watchdog`` are what its provider knows.
+    """Parse the output of a node's status script; ``power`` and ``watchdog`` are what the machine's provider knows.
 
     ``names`` maps Pacemaker's names for the nodes to the topology's.
     """
@@ -104,23 +104,26 @@ def read_report(
         keepers=read_keepers(sections),
         unprotected=tuple(sections.get("unprotected", "").split()),
         constraints=read_constraints(sections.get("constraints", "")),
-        written=int(said) if (said := sections.get("written", "")).isdecimal() else 0,
+        written=int(last_write) if (last_write := sections.get("written", "")).isdecimal() else 0,
     )
 
 
 def _watchdog(sections: dict[str, str]) -> WatchdogState:
-    """Say how the watchdog is where only the node itself knows: sbd doesn't run without one that it has armed."""
-    said = sections.get("sbd", "")
-    return ("armed" if said == "active" else "disarmed") if said else "unknown"
+    """Return the watchdog's state from the output of ``systemctl is-active sbd``: sbd runs only with an armed one."""
+    sbd_state = sections.get("sbd", "")
+    return ("armed" if sbd_state == "active" else "disarmed") if sbd_state else "unknown"
 
 
 def join_reports(cluster: Cluster, looks: dict[str, NodeReport]) -> PacemakerState:
-    """Make one state of the nodes' views: Pacemaker's is taken from a node with quorum, if there is one."""
-    views = [look.crm for look in looks.values() if look.crm]
+    """Combine node → status report into the cluster's state; crm_mon's view is from a node with quorum, if any."""
+    views = [report.crm for report in looks.values() if report.crm]
     view = next((view for view in views if view.with_quorum), views[0] if views else CrmView())
     # A node that runs nothing has the constraints of when it did.
-    constraints = next((look.constraints for look in looks.values() if look.crm and look.constraints), ())
-    constraints = tuple(replace(left, node=cluster.node_names.get(left.node, left.node)) for left in constraints)
+    constraints = next((report.constraints for report in looks.values() if report.crm and report.constraints), ())
+    constraints = tuple(
+        replace(constraint, node=cluster.node_names.get(constraint.node, constraint.node))
+        for constraint in constraints
+    )
     instances = tuple(_instance(cluster, instance, looks, view, constraints) for instance in cluster.instances)
     nodes = tuple(_node(cluster, node.name, looks[node.name], view, instances) for node in cluster.nodes)
     tie_breaker = cluster.found.tie_breaker if cluster.found and len(nodes) % 2 == 0 else None
@@ -141,24 +144,26 @@ def join_reports(cluster: Cluster, looks: dict[str, NodeReport]) -> PacemakerSta
         nodes=nodes,
         quorum=replace(_quorum(cluster, list(looks.values())), tie_breaker=decides),
         instances=instances,
-        vips=tuple(with_reachability(vip, {name: look.inspected for name, look in looks.items()}) for vip in vips),
+        vips=tuple(
+            with_reachability(vip, {name: report.inspected for name, report in looks.items()}) for vip in vips
+        ),
         coordinator=view.coordinator,
         fencing=view.fencing,
         maintenance=view.maintenance,
         known=bool(views),
         devices=tuple(_device(device, view) for device in cluster.fencing.devices),
-        fenced=recent_fencings(_in_our_names(look.fencing, cluster) for look in looks.values()),
+        fenced=recent_fencings(_in_our_names(report.fencing, cluster) for report in looks.values()),
         constraints=constraints,
-        unprotected=tuple(sorted({name for look in looks.values() for name in look.unprotected})),
-        last_write=max(look.written for look in looks.values()) or None,
-        changes=join_changes(cluster.name, (look.changes for look in looks.values())),
-        reaches_witness=any(look.stack_running and CONNECTED.search(look.qdevice) for look in looks.values()),
+        unprotected=tuple(sorted({name for report in looks.values() for name in report.unprotected})),
+        last_write=max(report.written for report in looks.values()) or None,
+        changes=join_changes(cluster.name, (report.changes for report in looks.values())),
+        reaches_witness=any(report.stack_running and CONNECTED.search(report.qdevice) for report in looks.values()),
         unmanaged=() if view.maintenance else tuple(sorted(view.unmanaged)),
     )
 
 
 def find_incomplete(cluster: Cluster, reports: dict[str, NodeReport]) -> Iterator[str]:
-    """Yield the nodes that owe an answer, except those that a partition with quorum is about to fence."""
+    """Yield the nodes whose status report is missing or has timeouts, unless a quorate partition will fence them."""
     state = join_reports(cluster, reports)
     members = {node.name for node in state.nodes if node.online and not node.unclean}
     answering = {name for name in members if reports[name].stack_running}
@@ -168,17 +173,22 @@ def find_incomplete(cluster: Cluster, reports: dict[str, NodeReport]) -> Iterato
         lacks_view = report.stack_running and report.crm is None
         if report.silent or lacks_view or has_late_server(report.sql, report.inspected):
             yield name
-        logins = (login for found in report.inspected.values() for login in found.logins.items())
-        if name in members and any(peer in answering and "timeout" in said for peer, said in logins):
+        logins = (login for inspection in report.inspected.values() for login in inspection.logins.items())
+        if name in members and any(peer in answering and "timeout" in error for peer, error in logins):
             yield name
 
 
 def _in_our_names(journal: str, cluster: Cluster) -> str:
+    """Return journal text with Pacemaker's node names replaced by the topology's."""
     names = cluster.node_names
     return re.sub(r"[\w.-]+", lambda word: names.get(word[0], word[0]), journal) if names else journal
 
 
 def _device(device: FencingDevice, view: CrmView) -> DeviceState:
+    """Return a fencing device's state in crm_mon's ``view``: where it runs, and whether it has failed.
+
+    It is ``askable`` if a node other than its target is online.
+    """
     node, name = device.node, device.resource or device_resource(device.node)
     # A device is started by asking it: a start that goes on has no answer yet, whatever role Pacemaker shows.
     # One whose monitor fails stays started.
@@ -188,14 +198,15 @@ def _device(device: FencingDevice, view: CrmView) -> DeviceState:
         if (started, role) == (name, "Started") and (started, on) not in {*view.starting, *view.fail_counts}
     )
     failed = any(failing == name for (failing, _) in view.fail_counts)
-    askable = any(seen.online for other, seen in view.nodes.items() if other != node)
+    askable = any(member.online for other, member in view.nodes.items() if other != node)
     return DeviceState(node, name, running, failed, askable)
 
 
 def add_rings(cluster: Cluster, links: tuple[LinkState, ...], rings: str) -> tuple[LinkState, ...]:
-    """Note in each link the nodes that ``corosync-cfgtool -s`` shows as connected only by another link.
+    """Return a node's network ``links``, each with the peers that Corosync reaches only by another link.
 
-    A link is known by its address, because an administrator may have removed or renumbered Corosync's links.
+    ``rings`` is the output of ``corosync-cfgtool -s``. A link is known by its address, because an administrator may
+    have removed or renumbered Corosync's links.
     """
     connected = {
         address: {*map(int, re.findall(r"(\d+):\s+connected", ring))}
@@ -205,7 +216,8 @@ def add_rings(cluster: Cluster, links: tuple[LinkState, ...], rings: str) -> tup
     members = [node for node in cluster.nodes if any(node.number in ring for ring in connected.values())]
     return tuple(
         replace(
-            link, unjoined=tuple(own.name for own in members if own.number not in connected.get(link.address, ()))
+            link,
+            unjoined=tuple(member.name for member in members if member.number not in connected.get(link.address, ())),
         )
         for link in links
     )
@@ -214,12 +226,13 @@ def add_rings(cluster: Cluster, links: tuple[LinkState, ...], rings: str) -> tup
 def _node(
     cluster: Cluster, name: str, look: NodeReport, view: CrmView, instances: tuple[InstanceState, ...]
 ) -> PacemakerNode:
-    serving = {own.name: own.writable_primary for own in instances if own.copy(name)}
+    """Return the state of the node ``name``, from its own status report ``look`` and crm_mon's ``view``."""
+    serving = {state.name: state.writable_primary for state in instances if state.copy(name)}
     primaries = {instance: copy.node if copy else "" for instance, copy in serving.items()}
-    seen, rejoin = view.nodes.get(name), correct_report(parse_report(look.rejoin), name, primaries)
+    member, rejoin = view.nodes.get(name), correct_report(parse_report(look.rejoin), name, primaries)
     if look.stays_stopped and not rejoin.needs_administrator:  # the command has ended the rejoin, and left its report
         rejoin = RejoinReport()
-    ours = {instance.resource: instance.name for instance in cluster.instances}
+    names = {instance.resource: instance.name for instance in cluster.instances}
     return PacemakerNode(
         name=name,
         site=cluster.node(name).site,
@@ -234,20 +247,25 @@ def _node(
         rejoin_remedy=rejoin.remedy,
         stack_running=look.stack_running,
         stays_stopped=look.stays_stopped,
-        is_pending=bool(seen and seen.pending) and not (look.stack_running or look.silent or look.power == "off"),
-        online=bool(seen and seen.online),
-        standby=bool(seen and seen.standby),
-        maintenance=bool(seen and seen.maintenance),
-        unclean=bool(seen and seen.unclean),
+        is_pending=bool(member and member.pending) and not (look.stack_running or look.silent or look.power == "off"),
+        online=bool(member and member.online),
+        standby=bool(member and member.standby),
+        maintenance=bool(member and member.maintenance),
+        unclean=bool(member and member.unclean),
         watchdog=look.watchdog,
-        fail_counts={ours.get(what, what): count for (what, node), count in view.fail_counts.items() if node == name},
-        fail_reasons={ours.get(what, what): why for (what, node), why in view.fail_reasons.items() if node == name},
-        overcome=frozenset(ours.get(what, what) for (what, node) in view.overcome if node == name),
+        fail_counts={
+            names.get(what, what): count for (what, node), count in view.fail_counts.items() if node == name
+        },
+        fail_reasons={names.get(what, what): why for (what, node), why in view.fail_reasons.items() if node == name},
+        overcome=frozenset(names.get(what, what) for (what, node) in view.overcome if node == name),
     )
 
 
 def _quorum(cluster: Cluster, looks: list[NodeReport]) -> QuorumState:
-    """Read the quorum of a node that has it if there is one. Where corosync took too long Pacemaker's word counts."""
+    """Return the cluster's quorum from the nodes' reports ``looks``, preferring that of a quorate node.
+
+    If corosync-quorumtool has timed out on a node where crm_mon shows quorum, the votes are derived from crm_mon.
+    """
     texts = [look.quorum for look in looks if look.quorum]
     text = next((text for text in texts if re.search(r"^Quorate:\s+Yes", text, re.MULTILINE)), "".join(texts[:1]))
     read = read_quorum(text, witness=cluster.witness, nodes=[node.name for node in cluster.nodes])
@@ -271,7 +289,10 @@ def _find_role(resource: str, node: str, look: NodeReport, view: CrmView) -> str
 def _drop_guess(
     pair: PairState | None, instance: InstanceState, looks: Mapping[str, NodeReport], view: CrmView
 ) -> PairState | None:
-    """Return the state of a pair, unless it only seems to wait because a probe got no answer."""
+    """Return the status of a synchronous ``pair``; ``None`` if it only seems to wait because a probe got no answer.
+
+    ``looks`` has each node's status report, and ``view`` is crm_mon's.
+    """
     if pair is None or pair.blocked or pair.mode == "alone":
         return pair
     if instance.primary:
@@ -287,19 +308,25 @@ def _instance(
     view: CrmView,
     constraints: tuple[Constraint, ...],
 ) -> InstanceState:
+    """Return an instance's state: each copy's role, replication and findings, and the state of its pair and slots.
+
+    ``looks`` has each node's status report, ``view`` is crm_mon's, and ``constraints`` are leftover bans and moves.
+    """
     answers = {name: looks[name].sql.get(instance.name, {"silent": looks[name].silent}) for name in instance.nodes}
-    said = copies(cluster, instance, answers)
-    seen = tuple(
+    replication = copies(cluster, instance, answers)
+    plain_copies = tuple(
         PacemakerCopy(
             role=_find_role(instance.resource, name, looks[name], view),
             score=view.scores.get((instance.resource, name)),
             data_status=view.data_status.get((instance.resource, name), ""),
-            **said[name],
+            **replication[name],
         )
         for name in instance.nodes
     )
-    state = InstanceState(instance.name, seen)
-    inspected = {name: found for name in instance.nodes if (found := looks[name].inspected.get(instance.name))}
+    state = InstanceState(instance.name, plain_copies)
+    inspected = {
+        name: inspection for name in instance.nodes if (inspection := looks[name].inspected.get(instance.name))
+    }
     listens = {name: listen_addresses(instance, cluster.node(name)) for name in instance.nodes}
     keepers = {name: keeper for name in instance.nodes if (keeper := looks[name].keepers.get(instance.name))}
     state = replace(state, pair=_drop_guess(judge_pair(state, keepers), state, looks, view))
@@ -309,15 +336,15 @@ def _instance(
         slots=list_slots(instance, state.primary, inspected),
         copies=tuple(
             replace(
-                one,
+                copy,
                 found=(
-                    *findings(state, one, inspected, constraints, instance.found, listens[one.node]),
-                    *check_durability(instance, inspected.get(one.node)),
-                    *check_drift(instance, one, state.primary, inspected),
+                    *findings(state, copy, inspected, constraints, instance.found, listens[copy.node]),
+                    *check_durability(instance, inspected.get(copy.node)),
+                    *check_drift(instance, copy, state.primary, inspected),
                 ),
-                pending=pending(inspected.get(one.node)),
-                gauges=inspected.get(one.node, Inspected()).hazards.gauges,
+                pending=pending(inspected.get(copy.node)),
+                gauges=inspected.get(copy.node, Inspected()).hazards.gauges,
             )
-            for one in seen
+            for copy in plain_copies
         ),
     )

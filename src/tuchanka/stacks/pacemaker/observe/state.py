@@ -109,7 +109,7 @@ class PacemakerState(ClusterState):
         for name in self.unmanaged:
             says = f"{name} is not managed, so Pacemaker won't recover it"
             advice = advise("run {} on a node", "pcs", "resource", "manage", name)
-            instance = next((seen.name for seen in self.instances if seen.name == name), "")
+            instance = next((state.name for state in self.instances if state.name == name), "")
             yield Finding("unmanaged", says, *advice, subject=self.name, instance=instance, alarms=("Unmanaged",))
         if names := ", ".join(self.unprotected):
             says = f"the commit fence does not protect {names}, so a failover waits for the next fencing level"

@@ -35,25 +35,25 @@ JOIN = f"systemctl start corosync\nsh -s {START_S:g} <<'END'\n{start_guard.SCRIP
 
 
 async def start_units(node: Node, *units: str) -> None:
-    """Start units of the cluster stack, which may fence any node that they do not see."""
+    """Start the cluster's systemd ``units`` on a node without waiting for its peers, which it may then fence."""
     await node.run(["install", "-D", "/dev/null", rejoin.MAY_START])
     await node.run(["sh", "-c", START, "start", *units], timeout=START_S)
 
 
 async def join_units(node: Node, *units: str) -> None:
-    """Start the stack's units beside nodes that run, but only Corosync until the node has met those.
+    """Start Corosync on a node, wait until it has met the running nodes, and then start the other ``units``.
 
-    The guard is sent along, because adopted nodes lack it. A member without Pacemaker would block every start of a
-    resource, so the node completes this by itself.
+    The waiting script is sent along, because adopted nodes lack it. A member without Pacemaker would block every
+    start of a resource, so the node completes this even if the caller is killed.
     """
     await run_to_its_end(node, "the start of the cluster", JOIN, units, 2 * START_S)
 
 
 async def start_node(cluster: Cluster, node: Node) -> None:
-    """Start the cluster stack on one node; safe to repeat.
+    """Start Corosync and Pacemaker on a node, allow promotions there, and re-enable its automatic start; repeatable.
 
-    The resource agent promotes no copy that starts without the others (see ``pgsqlms.pl``), except
-    where ``START_AGREED`` is newer than corosync: what begins a cluster here has compared the copies.
+    The resource agent promotes no copy that starts without the others (see ``pgsqlms.pl``), unless the file
+    ``START_AGREED`` is newer than Corosync's start. The caller must therefore have compared the copies.
     """
     await start_units(node, *services(cluster))
     await node.run(["install", "-D", "/dev/null", START_AGREED])
@@ -192,12 +192,14 @@ async def contact_for_standby(deployment: Deployment, cluster: Cluster, node: st
         SwitchoverRefused: no standby could take over its primaries.
         DeploymentError: the cluster runs nowhere.
     """
-    found = await find_contact(deployment, cluster)
-    why = "" if found.state.node(node).standby else switchover.standby_refusal(found.state, node, cluster.instances)
+    contact = await find_contact(deployment, cluster)
+    why = (
+        "" if contact.state.node(node).standby else switchover.standby_refusal(contact.state, node, cluster.instances)
+    )
     if why:
-        hint = f"'tuchanka exec {found.machine.name} -- pcs node standby {node}' overrides this check"
+        hint = f"'tuchanka exec {contact.machine.name} -- pcs node standby {node}' overrides this check"
         raise SwitchoverRefused(why, where=node, hint=hint)
-    return found
+    return contact
 
 
 async def put_in_standby(

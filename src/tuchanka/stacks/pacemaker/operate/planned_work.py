@@ -37,7 +37,10 @@ async def restart(deployment: Deployment, cluster: Cluster, instance: Instance, 
 
 
 async def take_back(deployment: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
-    """Take back what the work has left in Pacemaker's configuration; false if the cluster runs nowhere."""
+    """Undo what an unfinished standby, maintenance or restart (``work``) has left in the CIB.
+
+    Return false if no node runs the cluster. ``node`` matters only for a standby.
+    """
     try:
         by = (await control.find_contact(deployment, cluster)).machine
     except DeploymentError:
@@ -47,7 +50,7 @@ async def take_back(deployment: Deployment, cluster: Cluster, work: Unfinished, 
             await by.run(["pcs", "node", "unstandby", node])
         case "maintenance":
             await by.run(["pcs", "property", "set", "maintenance-mode=false"])
-        case "restart":  # it uses the wish that the instance be stopped, and a ban of one node
+        case "restart":  # pcs restarts by target-role=Stopped, or by a ban of one node
             for instance in cluster.instances:
                 clone = f"{instance.name}-clone"
                 await by.run(["pcs", "resource", "meta", clone, "target-role="])
@@ -56,7 +59,7 @@ async def take_back(deployment: Deployment, cluster: Cluster, work: Unfinished, 
 
 
 async def plan_absence(deployment: Deployment, cluster: Cluster, node: str) -> Absence:
-    """Return how the node goes into standby and out of the cluster, and back.
+    """Return two actions for a node's planned downtime: one moves its primaries and stops it, the other rejoins it.
 
     Raises:
         SwitchoverRefused: no other node could take over the node's resources.
@@ -85,7 +88,7 @@ async def plan_absence(deployment: Deployment, cluster: Cluster, node: str) -> A
 async def _hand_over(
     deployment: Deployment, cluster: Cluster, name: str, state: PacemakerState, progress: Progress
 ) -> None:
-    """Move the primaries away in the way that costs the least: a standby that is fit, after a checkpoint."""
+    """Switch each primary on the node ``name`` over to its best standby, unless it would fail back automatically."""
     for instance in cluster.instances:
         if state.instance(instance.name).primary != name or instance.failback == "automatic":
             continue

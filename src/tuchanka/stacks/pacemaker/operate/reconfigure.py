@@ -34,13 +34,12 @@ async def flush_configuration(node: Runner) -> None:
 
 
 async def adopt_version(deployment: Deployment, cluster: Cluster, upgraded: Instance) -> None:
-    """Tell Pacemaker where the instance is now, and have it look at what runs there.
+    """Point the resource at the ``upgraded`` instance's new binaries and directories, without restarting a server.
 
-    Measured with Pacemaker 3.0.0 and PAF 2.3.0, on a cluster of two nodes: a resource whose parameters change is
-    restarted, because Pacemaker compares them with those of its last start. In maintenance nothing is restarted, and
-    a refresh there makes it forget that start: it probes, finds a primary and a standby, and records the new
-    parameters with that. After the maintenance only the monitors began again; the servers had the same process IDs,
-    and no VIP moved.
+    The cluster must be in maintenance. Pacemaker restarts a resource whose parameters differ from those of its last
+    start, but a refresh in maintenance makes it probe and record the new ones. Measured with Pacemaker 3.0.0 and PAF
+    2.3.0 on two nodes: after the maintenance only the monitors began again; the servers kept their PIDs, and no VIP
+    moved.
     """
     by = (await find_contact(deployment, cluster)).machine
     if upgraded.is_pair:
@@ -55,7 +54,10 @@ async def adopt_version(deployment: Deployment, cluster: Cluster, upgraded: Inst
 
 
 async def adopt_vips(deployment: Deployment, was: Cluster, now: Cluster) -> None:
-    """Give the resources of the VIPs their new names and addresses; nothing that runs is touched in maintenance."""
+    """Change the VIP resources in the CIB from the names and addresses in the cluster ``was`` to those in ``now``.
+
+    The cluster must be in maintenance, so that nothing that runs is touched.
+    """
     by = (await find_contact(deployment, was)).machine
     await together(*(node.run(["systemctl", "try-restart", ELSEWHERE]) for node in deployment.nodes(was)))
     query = ["cibadmin", "--query", "--scope=configuration"]
@@ -69,7 +71,7 @@ async def adopt_vips(deployment: Deployment, was: Cluster, now: Cluster) -> None
 
 
 def rename_vips(configuration: str, was: Instance, now: Instance) -> str:
-    """Return Pacemaker's configuration with the VIPs that the instance has now; its constraints stay. Pure."""
+    """Return the CIB's XML with the VIP names and addresses of ``was`` replaced by those of ``now``. Pure."""
     new = {
         f'"{text}"': f'"{other}"'
         for vip, successor in zip(was.vips, now.vips, strict=True)
@@ -79,7 +81,10 @@ def rename_vips(configuration: str, was: Instance, now: Instance) -> str:
 
 
 async def set_vip(node: Node, action: Literal["start", "stop"], address: str, prefix: int) -> None:
-    """Do what Pacemaker would do; neighbours are told at once, and not in the background, where it would be ended."""
+    """Add or remove a VIP on a node by calling the agent IPaddr2 directly, without Pacemaker.
+
+    The gratuitous ARP is sent in the foreground, because a background process would be killed.
+    """
     settings = {"ip": address, "cidr_netmask": str(prefix), "arp_bg": "false", "arp_count": "1"}
     variables = [f"OCF_RESKEY_{name}={value}" for name, value in settings.items()]
     instance = f"OCF_RESOURCE_INSTANCE=tuchanka-{address}"

@@ -45,21 +45,21 @@ def choose_standby(state: PacemakerState, instance: Instance, to: str | None = N
     """
     if to is not None and to not in instance.nodes:
         raise UnknownName("node with this instance", to, list(instance.nodes))
-    seen = state.instance(instance.name)
-    source = seen.copy(seen.primary or "")
-    against = next(_against_any(state, seen), "")
-    if against or source is None or source.lsn is None:
-        raise SwitchoverRefused(against, where=instance.name, hint="run 'tuchanka status' for details")
+    observed = state.instance(instance.name)
+    source = observed.copy(observed.primary or "")
+    obstacle = next(_against_any(state, observed), "")
+    if obstacle or source is None or source.lsn is None:
+        raise SwitchoverRefused(obstacle, where=instance.name, hint="run 'tuchanka status' for details")
     if to == source.node:
         return Switch(instance.name, source.node, to, source.lsn)
     if to is not None and instance.failback == "automatic" and to != instance.home:
         what = f"{to} is not its home {instance.home}: with failback = automatic the primary would move back at once"
         hint = f"run 'tuchanka standby {source.node}' to keep the primary off that node"
         raise SwitchoverRefused(what, where=instance.name, hint=hint, code="automatic-failback")
-    unfit = {copy.node: unfitness(state, instance.name, copy) for copy in seen.copies if copy is not source}
+    unfit = {copy.node: unfitness(state, instance.name, copy) for copy in observed.copies if copy is not source}
     if to is not None and unfit[to]:
         raise make_switchover_refusal(instance, f"{to} {unfit[to]}")
-    fit = [copy for copy in seen.copies if not unfit.get(copy.node, "it is the primary")]
+    fit = [copy for copy in observed.copies if not unfit.get(copy.node, "it is the primary")]
     if not fit:
         raise make_switchover_refusal(
             instance, ", ".join(f"{node} {reason}" for node, reason in unfit.items()) or "it has no standby"
@@ -86,7 +86,7 @@ def list_hand_overs(state: PacemakerState, cluster: Cluster, node: str) -> list[
 
 
 def _against_any(state: PacemakerState, seen: InstanceState) -> Iterator[str]:
-    """Yield what forbids a switchover to whichever node."""
+    """Yield the reasons that forbid any switchover of the instance ``seen``, whichever standby is the target."""
     if not state.running:
         yield "the cluster is not running on any node"
     if not state.quorum.quorate:
@@ -122,14 +122,14 @@ def _rank(copy: Copy, instance: Instance) -> tuple[bool, bool, bool, int]:
 
 
 def caught_up(state: PacemakerState, switch: Switch) -> str:
-    """Return why the target may not take over yet; empty when it has replayed all that it was behind.
+    """Return why the switchover's target is not ready yet; empty once it is fit and has replayed ``switch.position``.
 
     Raises:
-        SwitchoverRefused: the target fell out meanwhile.
+        SwitchoverRefused: the primary has moved meanwhile, or the target has no copy.
     """
-    seen = state.instance(switch.instance)
-    target = seen.copy(switch.target)
-    if target is None or seen.primary != switch.source:
+    observed = state.instance(switch.instance)
+    target = observed.copy(switch.target)
+    if target is None or observed.primary != switch.source:
         what = f"{switch.source} is not the primary any more"
         hint = "run 'tuchanka status' for details"
         raise SwitchoverRefused(what, where=switch.instance, hint=hint, code="primary-moved")
@@ -148,16 +148,16 @@ def standby_refusal(state: ClusterState, node: str, instances: tuple[Instance, .
     if state.running and not state.quorum.quorate:
         return "the cluster has no quorum"
     for instance in instances:
-        seen = state.instance(instance.name)
-        here = seen.copy(node)
-        if here is None or here.role == "stopped":
+        observed = state.instance(instance.name)
+        local = observed.copy(node)
+        if local is None or local.role == "stopped":
             continue
-        others = [copy for copy in seen.copies if copy.node not in {node, seen.primary}]
+        others = [copy for copy in observed.copies if copy.node not in {node, observed.primary}]
         fit = [copy for copy in others if not unfitness(state, instance.name, copy)]
-        if here.role == "primary" and not fit:
+        if local.role == "primary" and not fit:
             reasons = ", ".join(f"{copy.node} {unfitness(state, instance.name, copy)}" for copy in others)
             return f"{instance.name} would stop: no standby could take over ({reasons or 'it has none'})"
-        left = len(fit) - (here.role == "primary")
+        left = len(fit) - (local.role == "primary")
         if instance.synchronous is not None and not instance.is_pair and left < instance.synchronous.count:
             return (
                 f"commits of {instance.name} would block indefinitely: only {left} synchronous standbys would be left"
@@ -279,6 +279,7 @@ async def _catch_up(deployment: Deployment, cluster: Cluster, switch: Switch, no
 
 
 def _backlog_of_target(state: ClusterState, switch: Switch) -> dict[str, int]:
+    """Return the switchover target's lag and replay counters, by name; they fall while it makes progress."""
     suffix = f" of {switch.instance} on {switch.target}"
     return {part: left for part, left in state.backlog.items() if part.endswith(suffix)}
 
@@ -293,9 +294,9 @@ async def catch_up_without(deployment: Deployment, cluster: Cluster, leaving: Co
     """
     state = await observe(deployment, cluster)
     for instance in cluster.instances:
-        seen = state.instance(instance.name)
-        source = seen.copy(seen.primary or "")
-        staying = [copy for copy in seen.copies if copy.node not in leaving and copy.state == "streaming"]
+        observed = state.instance(instance.name)
+        source = observed.copy(observed.primary or "")
+        staying = [copy for copy in observed.copies if copy.node not in leaving and copy.state == "streaming"]
         if source and source.lsn and source.node in leaving and staying:
             best = min(staying, key=lambda copy: copy.lag_bytes or 0)
             if (best.lag_bytes or 0) > CAUGHT_UP_BYTES:
@@ -306,7 +307,7 @@ async def move(deployment: Deployment, cluster: Cluster, switch: Switch, note: N
     """Move the primary's role, and wait until the target has it.
 
     Raises:
-        SwitchoverRefused: Pacemaker and the agent would not have it; the old primary serves again.
+        SwitchoverRefused: the target was not promoted; the old primary serves again.
         DeadlineExceeded: the old primary's shutdown, or the target's replay, stopped making progress.
     """
     await _shorten_shutdown(deployment, cluster, switch, note)
@@ -321,6 +322,7 @@ async def move(deployment: Deployment, cluster: Cluster, switch: Switch, note: N
 
 
 async def _set_score(deployment: Deployment, switch: Switch, score: int) -> None:
+    """Set the promotion score of the switchover's target, after any running monitor on the primary has ended."""
     words = ["sh", "-c", SET_SCORE, "sh", *make_score_command(switch.instance, switch.target, score)]
     await deployment.machine(switch.source).run(words)
 
@@ -336,14 +338,14 @@ async def _taken_over(deployment: Deployment, cluster: Cluster, switch: Switch, 
         # To look at the whole cluster costs its nodes time that the promotion and the address need; this hardly any.
         if time.monotonic() - began < paced(BEGIN_S) and not await _is_reachable(deployment, cluster, switch):
             return None
-        taken = await _accepts_writes(deployment, cluster, switch)
+        is_writable = await _accepts_writes(deployment, cluster, switch)
         state = await observe(deployment, cluster)
         backlog = _backlog_of_target(state, switch)
         await stopping.measure()
         primary = state.instance(switch.instance).primary
         note(f"primary: {primary or 'none'}")
         target = state.instance(switch.instance).copy(switch.target)
-        if taken or (target and target.in_recovery is False):  # Pacemaker may learn of it a moment later
+        if is_writable or (target and target.in_recovery is False):  # Pacemaker may learn of it a moment later
             return "moved" if primary == switch.target else None
         return "stayed" if primary == switch.source else None
 
