@@ -322,7 +322,7 @@ async def move(deployment: Deployment, cluster: Cluster, switch: Switch, note: N
 
 
 async def _set_score(deployment: Deployment, switch: Switch, score: int) -> None:
-    """Set the promotion score of the switchover's target, after any running monitor on the primary has ended."""
+    """Set the switchover target's promotion score, after waiting up to 5 s for a monitor that could undo it."""
     words = ["sh", "-c", SET_SCORE, "sh", *make_score_command(switch.instance, switch.target, score)]
     await deployment.machine(switch.source).run(words)
 
