@@ -38,7 +38,7 @@ def apply_while_writing(bed: Bed, text: str) -> None:
     assert "nothing differs" in bed.tuchanka("plan").stdout
 
 
-@pytest.mark.parametrize("is_asynchronous", [True, False], ids=["asynchronous", "init"])
+@pytest.mark.parametrize("is_asynchronous", [True, False], ids=["asynchronous", "former pair"])
 @pytest.mark.parametrize("keeps_old", [False, True], ids=["to the new", "keeping the old"])
 def test_servers_of_the_previous_release_are_updated(tmp_path: Path, is_asynchronous: bool, keeps_old: bool) -> None:
     with new_pair_bed("new-defaults", tmp_path, "pg3") as bed:

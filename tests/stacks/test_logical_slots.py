@@ -113,11 +113,10 @@ def test_check_refuses_what_defeats_the_synchronization(line: str) -> None:
     ],
 )
 def test_a_trial_compares_the_consumer_with_the_primary(ranges: list[list[int]], problem: str, outcome: str) -> None:
-    trial = TrialRecord(Mock(), counted=(CommitsCounted(2, 1, "shop", "pg1", 10, [[1, 9]]),))
+    trial = TrialRecord(Mock(), events=(CommitsCounted(2, 1, "shop", "pg1", 10, [[1, 9]]),))
     assert check_changes(trial).outcome == "not checked"
-    assert (
-        check_changes(replace(trial, captured=(ChangesCaptured(1, 1, "shop", ranges, problem),))).outcome == outcome
-    )
+    captured = ChangesCaptured(1, 1, "shop", ranges, problem)
+    assert check_changes(replace(trial, events=(captured, *trial.events))).outcome == outcome
 
 
 def maintain_with(folder: Path, monkeypatch: pytest.MonkeyPatch, *looks: dict[str, Any] | None) -> str:

@@ -42,7 +42,9 @@ def archived_lab(tuchanka: Tuchanka, fake: object, tmp_path: Path, monkeypatch: 
 )
 def test_a_dry_run_prints_json(tuchanka: Tuchanka, monkeypatch: pytest.MonkeyPatch, command: str, expected: object):
     plan = SimpleNamespace(steps=[PlannedStep("refill", INSTANCE, "recover")], points={INSTANCE: POINT}, outside=())
-    link = SimpleNamespace(upgrade=SimpleNamespace(old=15, node=NODE), lost=("statistics",))
+    link = SimpleNamespace(
+        upgrade=SimpleNamespace(old=SimpleNamespace(postgresql=15), node=NODE), lost=("statistics",)
+    )
     monkeypatch.setattr(archive, "plan_aside", AsyncMock(return_value=POINT))
     monkeypatch.setattr(recovery, "plan_point_in_time", AsyncMock(return_value=plan))
     monkeypatch.setattr(upgrade, "plan_link", AsyncMock(return_value=link))
