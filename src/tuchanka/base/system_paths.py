@@ -75,3 +75,10 @@ def locate_environment(family: Family, service: str) -> str:
 def list_environments(service: str) -> tuple[str, ...]:
     """Return that file's path on every family."""
     return tuple(locate_environment(family, service) for family in FAMILY_PATHS)
+
+
+OPENSSL_POLICIES = (
+    *("/etc/ssl/openssl.cnf", "/etc/pki/tls/openssl.cnf"),
+    *("/etc/crypto-policies", "/usr/share/crypto-policies"),
+)
+"""Where any family has the system's rules for TLS."""

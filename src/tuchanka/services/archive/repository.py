@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 
 from tuchanka.base import directories
 from tuchanka.base.files import File
+from tuchanka.base.system_paths import OPENSSL_POLICIES
 from tuchanka.node.archive.paths import CONF, MARKER, REPOSITORY_CONF, pusher_conf
 from tuchanka.services.archive.service import (
     KEEP_ALIVE,
@@ -141,4 +142,4 @@ def _fill(topology: Topology, template: str) -> str:
     path = archive_of(topology).path
     values = {"path": path, "marker": f"{path}/{MARKER}", "config": REPOSITORY_CONF, "full_percent": FULL_PERCENT}
     files = (*repository_confs(topology), TLS_CERTIFICATE, TLS_KEY, LAB_CA)
-    return fill(PACKAGE, template, name=topology.name, unit=UNIT, files=files, **values)
+    return fill(PACKAGE, template, name=topology.name, unit=UNIT, files=files, policies=OPENSSL_POLICIES, **values)
