@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import PurePosixPath
 
 from tuchanka.base.directories import parent_of
-from tuchanka.base.instance_paths import HELPERS_RUN, SPARE_PGPASS
+from tuchanka.base.instance_paths import ACCEPTED_COLLATION, HELPERS_RUN, OTHER_COLLATION, SPARE_PGPASS
 from tuchanka.cluster import open_changes
 from tuchanka.cluster.contract.blueprint import blueprint_of
 from tuchanka.cluster.contract.configuration import configuration_of
@@ -58,6 +58,7 @@ BESIDE_DATA = (
         f"{KEPT}*",
     ),
     *(".aside", ".aside.*", ".check", ".check.*", ".tablespaces", ".copy", ".upgrade"),
+    *(OTHER_COLLATION, ACCEPTED_COLLATION),
 )
 """The suffixes of what restores, upgrades and ``apply`` put beside a data or WAL directory."""
 
