@@ -77,8 +77,5 @@ def list_environments(service: str) -> tuple[str, ...]:
     return tuple(locate_environment(family, service) for family in FAMILY_PATHS)
 
 
-OPENSSL_POLICIES = (
-    *("/etc/ssl/openssl.cnf", "/etc/pki/tls/openssl.cnf"),
-    *("/etc/crypto-policies", "/usr/share/crypto-policies"),
-)
+OPENSSL_POLICIES = ("/etc/ssl/openssl.cnf", "/etc/pki/tls/openssl.cnf", "/etc/crypto-policies")
 """Where any family has the system's rules for TLS."""
