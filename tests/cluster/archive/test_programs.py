@@ -211,11 +211,12 @@ def test_a_disk_that_has_less_than_the_limit_left_takes_no_more(bench: Bench):
 
 @pytest.mark.parametrize("works", [False, True])
 @pytest.mark.parametrize(
-    ("waiting", "free", "is_dropped"), [(300, 700, False), (850, 110, False), (850, 90, True), (30, 50, False), (50, 30, True), (2, 0, False)]
+    ("waiting", "free", "is_dropped"),
+    [(300, 700, False), (850, 110, False), (850, 90, True), (30, 50, False), (50, 30, True), (2, 0, False)],
 )
 def test_by_default_wal_is_dropped_only_before_the_disk_fills(bench: Bench, waiting, free, is_dropped, works):
     program = bench.folder / "bin" / "stat"
-    program.write_text(f'#!/bin/sh\ncase $3 in %a*) echo {free} 16777216;; *) echo 1000 16777216;; esac\n')
+    program.write_text(f"#!/bin/sh\ncase $3 in %a*) echo {free} 16777216;; *) echo 1000 16777216;; esac\n")
     program.chmod(0o755)
     bench.settings(PUSH_TIMEOUT_S=1, BREAKER_S=60)
     bench.answers("exit 0" if works else "exit 99")

@@ -84,8 +84,8 @@ for _ in $(seq 50); do on_far ss -Hltn | grep -q :5432 && break; sleep 0.1; done
 
 
 def test_every_vip_of_the_cluster_is_named_and_pacemaker_brings_the_rules():
-    files = files_of(floating_addresses=VIPS)
-    assert f"FLOATING_ADDRESSES={','.join(VIPS)}\n" in files[SETTINGS].content
+    files = files_of()
+    assert "FLOATING_ADDRESSES=192.168.93.103,192.168.93.104\n" in files[SETTINGS].content
     assert "Wants=vips-elsewhere.service" in files["/etc/systemd/system/pacemaker.service.d/vips.conf"].content
     unit = files["/etc/systemd/system/vips-elsewhere.service"].content
     assert RULES in unit

@@ -68,7 +68,7 @@ def render_wanted(
 
 
 def _files(topology: Topology, machine: str) -> dict[str, File]:
-    """Return path → rendered file for a machine, except /etc/default/locale, which ``apply`` does not maintain."""
+    """Return path → rendered file for a machine, except the locale's file, which ``apply`` does not maintain."""
     return {path: file for path, file in machine_files(topology, machine).items() if path != NOT_KEPT}
 
 
