@@ -67,6 +67,11 @@ class _Unread:
     """The transactions that appended unread elements: each edge to all of them is one to a chain of places."""
 
     def __init__(self, graph: Dependencies, writers: Iterable[int]) -> None:
+        """Index the transactions whose appends to a list nobody read, and link them by two chains of auxiliary nodes.
+
+        ``upwards[i]`` reaches the writers up to position i, and ``downwards[i]`` those from i on, so that two edges
+        can stand for an edge to every other writer.
+        """
         self.graph = graph
         self.at = {writer: place for place, writer in enumerate(dict.fromkeys(writers))}
         self.upwards = self._chain(list(self.at))
@@ -130,7 +135,10 @@ class Orders:
         return None if number is None or self.history.transactions[number].outcome == "fail" else number
 
     def reader(self, number: int, read: Read) -> None:
-        """Add the edges of a read: from the writer of its last element, and to the writer of the next element."""
+        """Add the dependency edges for a read of an append-only list by the transaction ``number``.
+
+        One leads from the writer of the last element read, and one to the writer of the next element.
+        """
         places = self.places.get(read.key)
         if places is None:
             return  # that list was never written
@@ -223,16 +231,16 @@ def _values(history: History) -> Iterator[Anomaly]:
     for key, longest in history.longest.items():
         writers = history.writers.get(key, {})
         for value in (Read(key, longest, len(longest)), *others[key]):
-            seen: set[Hashable] = set()
+            earlier: set[Hashable] = set()
             for element in value.elements:
                 number = writers.get(element)
-                if element in seen:
+                if element in earlier:
                     yield Anomaly("duplicate-elements", _saw(history, key, element, 2), key, (element,))
                 elif number is None:
                     yield Anomaly("unwritten-element", _saw(history, key, element), key, (element,))
                 elif history.transactions[number].outcome == "fail":
                     yield Anomaly("G1a", (number, *_saw(history, key, element)), key, (element,))
-                seen.add(element)
+                earlier.add(element)
 
 
 def _totals(history: History) -> Iterator[Anomaly]:
@@ -261,10 +269,10 @@ def _within(number: int, steps: tuple[Append | Read, ...]) -> Iterator[Anomaly]:
                 yield Anomaly("future-read", (number,), step.key, (step.element,))
             known[step.key] = whole, [*end, step.element]
             continue
-        seen = step.elements
-        if (seen if whole else seen[max(len(seen) - len(end), 0) :]) != end:
+        elements = step.elements
+        if (elements if whole else elements[max(len(elements) - len(end), 0) :]) != end:
             yield Anomaly("internal", (number,), step.key, tuple(end[-1:]))
-        known[step.key] = True, seen
+        known[step.key] = True, elements
 
 
 def _updates(
