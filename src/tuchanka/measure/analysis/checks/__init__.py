@@ -24,7 +24,7 @@ class CheckResult:
 
     @property
     def is_problem(self) -> bool:
-        """Whether this check keeps its trial from passing."""
+        """Whether this check fails its trial: it is required, and was violated or could not be made."""
         return self.required and self.outcome != "kept"
 
 
@@ -38,7 +38,10 @@ class Judgement:
 
 
 def judged(harm: Iterable[str], unknown: Iterable[str] = (), seen: str = "") -> Judgement:
-    """Return violated where any harm was seen, else not checked where anything is unknown, else kept."""
+    """Return a check's verdict: "violated" for any ``harm``, else "not checked" for any ``unknown``, else "kept".
+
+    Those messages become the verdict's detail; ``seen`` is the detail of a check that passes.
+    """
     violations, missing = list(dict.fromkeys(harm)), list(dict.fromkeys(unknown))
     if violations:
         return Judgement("violated", "; ".join(violations))

@@ -23,7 +23,7 @@ class HabitResult:
 
 
 def judge_habits(trial: TrialRecord) -> tuple[HabitResult, ...]:
-    """Return a result for each habit that the trial chose, by name; those that were left out come last."""
+    """Return a verdict for each habit (application pattern) of the trial's load, by name; skipped ones come last."""
     chosen = trial.find_first(HabitsChosen)
     if chosen is None:
         return ()
@@ -39,15 +39,19 @@ def judge_habits(trial: TrialRecord) -> tuple[HabitResult, ...]:
 
 
 def _judge_habit(name: str, invariant: str, event: InvariantChecked | None, *, keeps_commits: bool) -> HabitResult:
+    """Return the verdict on a habit, an application pattern of the test load, from the check of its invariant.
+
+    ``event`` is None if that check never ran. With ``keeps_commits``, a lost acknowledged round is a violation, too.
+    """
     if event is None:
         return HabitResult(name, invariant, "not checked", "the trial ended before the check")
     lost = [f"{event.lost} acknowledged rounds are lost"] if event.lost and keeps_commits else []
-    found = judged([*event.violations, *lost], event.problems or ([] if event.nodes else ["no node was asked"]))
-    return HabitResult(name, invariant, found.outcome, found.detail, event.rounds, event.failed)
+    verdict = judged([*event.violations, *lost], event.problems or ([] if event.nodes else ["no node was asked"]))
+    return HabitResult(name, invariant, verdict.outcome, verdict.detail, event.rounds, event.failed)
 
 
 def check_invariants(trial: TrialRecord) -> Judgement:
-    """Check that the invariant of every habit holds."""
+    """Check that the data invariant of each habit (an application pattern of the test load) holds after the trial."""
     results = judge_habits(trial)
     unknown: dict[str, list[str]] = {}
     for result in results:
@@ -62,7 +66,10 @@ def check_invariants(trial: TrialRecord) -> Judgement:
 
 
 def describe_habits(results: tuple[HabitResult, ...]) -> str:
-    """Name the habits by their outcome, with the reason for each that was left out."""
+    """Return a line that lists the habits (application patterns of the test load) by their check's outcome.
+
+    A habit that was left out has its reason in parentheses.
+    """
     names: dict[str, list[str]] = {}
     for result in results:
         reason = f" ({result.detail})" if result.outcome == "left out" else ""

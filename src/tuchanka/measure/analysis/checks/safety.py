@@ -33,37 +33,41 @@ SERVER_ENDS = re.compile(r"LOG: +(shutting down|database system is shut down)$")
 def one_primary(trial: TrialRecord) -> Judgement:
     """Check that no two nodes accepted writes at once."""
     harm, unknown = [], []
-    for one in trial.watched:
-        dual = dual_primary_s(one.probes)
+    for watched in trial.watched:
+        dual = dual_primary_s(watched.probes)
         if dual is None:
-            unknown.append(f"the roles in {one.instance} were not probed, so two primaries would have gone unnoticed")
+            unknown.append(
+                f"the roles in {watched.instance} were not probed, so two primaries would have gone unnoticed"
+            )
         elif dual > 0:
-            harm.append(f"two nodes accepted writes to {one.instance} at once for {dual:.3f} s")
+            harm.append(f"two nodes accepted writes to {watched.instance} at once for {dual:.3f} s")
     return judged(harm, unknown)
 
 
 def margin(trial: TrialRecord) -> Judgement:
-    """Check that wherever the role moved, the old primary had ended before the new one began."""
-    harm, unknown, seen = [], [], []
-    for one in trial.watched:
-        if not one.probes or trial.injected is None:
-            unknown.append(f"the roles in {one.instance} were not probed")
-        found = handovers(one.probes, trial.stops, trial.injected or 0.0)
-        if any(over.least_s is None for over in found):
-            found = handovers(one.probes, (*trial.stops, *_server_ends(trial, one.instance)), trial.injected or 0.0)
-        for over in found:
-            words = f"{one.instance} from {over.old} to {over.new}"
-            if over.margin_s < 0:
-                harm.append(f"{words}: they overlapped by {-over.margin_s:.3f} s")
-            elif over.least_s is None:
-                unknown.append(f"{words}: {over.old} stopped responding, and the time of its shutdown is unknown")
+    """Check that at each change of the primary, the old one had stopped accepting writes before the new one began."""
+    harm, unknown, notes = [], [], []
+    for watched in trial.watched:
+        if not watched.probes or trial.injected is None:
+            unknown.append(f"the roles in {watched.instance} were not probed")
+        changes = handovers(watched.probes, trial.stops, trial.injected or 0.0)
+        if any(change.least_s is None for change in changes):
+            changes = handovers(
+                watched.probes, (*trial.stops, *_server_ends(trial, watched.instance)), trial.injected or 0.0
+            )
+        for change in changes:
+            label = f"{watched.instance} from {change.old} to {change.new}"
+            if change.margin_s < 0:
+                harm.append(f"{label}: they overlapped by {-change.margin_s:.3f} s")
+            elif change.least_s is None:
+                unknown.append(f"{label}: {change.old} stopped responding, and the time of its shutdown is unknown")
             else:
-                seen.append(f"{words}: {over.margin_s:.2f} s")
-    return judged(harm, unknown, "; ".join(seen) or "the role did not move")
+                notes.append(f"{label}: {change.margin_s:.2f} s")
+    return judged(harm, unknown, "; ".join(notes) or "the role did not move")
 
 
 def _server_ends(trial: TrialRecord, instance: str) -> Iterator[MachineStopped]:
-    """Yield when a server ended by its own words: an unreachable node may have stopped it in time.
+    """Yield a stop event for each shutdown that the instance's PostgreSQL logged, as on an unreachable node.
 
     When it begins to shut down no client is left; standbys that are cut off may keep it from its end for a while.
     """
@@ -75,12 +79,12 @@ def _server_ends(trial: TrialRecord, instance: str) -> Iterator[MachineStopped]:
 
 
 def vips(trial: TrialRecord) -> Judgement:
-    """Check that no VIP was on two nodes for longer than a request takes."""
+    """Check that no VIP answered ARP requests from two nodes for longer than a move of the VIP can explain."""
     harm, unknown = [], []
-    for one in trial.watched:
-        if not any(holder.nodes for holder in one.holders):
-            unknown.append(f"the VIPs of {one.instance} were not probed")
-        shared = shared_s(one.holders)
+    for watched in trial.watched:
+        if not any(holder.nodes for holder in watched.holders):
+            unknown.append(f"the VIPs of {watched.instance} were not probed")
+        shared = shared_s(watched.holders)
         harm += [f"{vip} was on two nodes for {s:.2f} s" for vip, s in shared.items() if s > MOVE_S]
     return judged(harm, unknown)
 
@@ -88,11 +92,11 @@ def vips(trial: TrialRecord) -> Judgement:
 def commits_kept(trial: TrialRecord) -> Judgement:
     """Check that no acknowledged commit of the trial's instance was lost."""
     harm, unknown = [], []
-    for of, found in _counts(trial.own):
-        if found is None:
-            unknown.append(f"the commits of {of} were never counted: the loss is unknown")
-        elif found.lost:
-            harm.append(f"{len(found.lost)} acknowledged commits of {of} were lost")
+    for writer, comparison in _counts(trial.own):
+        if comparison is None:
+            unknown.append(f"the commits of {writer} were never counted: the loss is unknown")
+        elif comparison.lost:
+            harm.append(f"{len(comparison.lost)} acknowledged commits of {writer} were lost")
     return judged(harm, unknown)
 
 
@@ -106,27 +110,27 @@ def one_history(trial: TrialRecord) -> Judgement:
         for count in counts
         if count.lost
     ]
-    seen = "; ".join(f"{count.acknowledged} commits at the address of {count.node}" for count in counts)
-    return judged(harm, [], seen)
+    summary = "; ".join(f"{count.acknowledged} commits at the address of {count.node}" for count in counts)
+    return judged(harm, [], summary)
 
 
 def check_changes(trial: TrialRecord) -> Judgement:
-    """Check that the consumer of a failover slot has received exactly the beats that the final primary has."""
+    """Check that the consumer of a failover slot has received exactly the test rows that the final primary has."""
     captures, counts = trial.select(ChangesCaptured), trial.select(CommitsCounted)
     if not captures or not counts or counts[-1].t < captures[-1].t:
         return judged([], ["the consumer's rows were not compared with the primary's"])
     captured, counted = captures[-1], counts[-1]
-    received, kept = numbers_in(captured.ranges), numbers_in(counted.ranges)
+    received, on_primary = numbers_in(captured.ranges), numbers_in(counted.ranges)
     harm = [f"the consumer failed: {captured.problem}"] if captured.problem else []
-    if missed := [number for number in kept - received if number <= counted.up_to]:
+    if missed := [number for number in on_primary - received if number <= counted.up_to]:
         harm.append(f"the consumer missed {len(missed)} rows")
-    if lost := received - kept:
+    if lost := received - on_primary:
         harm.append(f"the consumer received {len(lost)} rows that the final primary lacks")
     return judged(harm, [], f"{len(received)} rows received")
 
 
 def check_retries(trial: TrialRecord) -> Judgement:
-    """Check that the final primary has every row that the cancelling client saw succeed without a warning."""
+    """Check that a test client that cancels slow commits and retries them has lost no cleanly acknowledged row."""
     counts = trial.select(CancellingWritesCounted)
     if not any(count.acknowledged for count in counts):
         return judged([], ["no write of the cancelling client was acknowledged and counted"])
@@ -136,49 +140,52 @@ def check_retries(trial: TrialRecord) -> Judgement:
 
 
 def _counts(one: Watched) -> Iterator[tuple[str, Commits | None]]:
-    """Yield whose commits were counted, and what was found: of the heartbeat, and of the load if there is one."""
+    """Yield a label for each writer to an instance (heartbeat, test load), with its lost and surviving commits.
+
+    The second item is None if that writer's commits were never counted.
+    """
     yield one.instance, commits(one)
     if one.load:
         yield f"the load on {one.instance}", load_commits(one)
 
 
 def kept_in_place(trial: TrialRecord) -> Judgement:
-    """Check that no acknowledged commit was lost where the role of primary did not move."""
+    """Check that no acknowledged commit was lost in the instances whose primary stayed on the same node."""
     harm, unknown = [], []
-    for one in trial.watched:
-        for of, found in _counts(one):
-            if found is None:
-                unknown.append(f"the commits of {of} were never counted: the loss is unknown")
-            elif found.lost and not handovers(one.probes, trial.stops, trial.injected or 0.0):
+    for watched in trial.watched:
+        for who, count in _counts(watched):
+            if count is None:
+                unknown.append(f"the commits of {who} were never counted: the loss is unknown")
+            elif count.lost and not handovers(watched.probes, trial.stops, trial.injected or 0.0):
                 harm.append(
-                    f"{len(found.lost)} acknowledged commits of {of} were lost although the primary did not change"
+                    f"{len(count.lost)} acknowledged commits of {who} were lost although the primary did not change"
                 )
     return judged(harm, unknown)
 
 
 def refused_is_gone(trial: TrialRecord) -> Judgement:
-    """Check that what was refused isn't there."""
+    """Check that no test write that the client saw fail is in the database after the fault trial."""
     harm, unknown = [], []
-    for of, found in (count for one in trial.watched for count in _counts(one)):
-        if found is None:
-            unknown.append(f"the commits of {of} were never counted: the loss is unknown")
-        elif found.refused_found:
-            harm.append(f"{len(found.refused_found)} refused commits of {of} were found in the database")
+    for writer, comparison in (count for watched in trial.watched for count in _counts(watched)):
+        if comparison is None:
+            unknown.append(f"the commits of {writer} were never counted: the loss is unknown")
+        elif comparison.refused_found:
+            harm.append(f"{len(comparison.refused_found)} refused commits of {writer} were found in the database")
     return judged(harm, unknown)
 
 
 def most_advanced(trial: TrialRecord) -> Judgement:
-    """Check that the standby that was promoted had as much of the log as every other standby that could be asked."""
+    """Check that the promoted standby had received at least as much WAL as every other standby that answered."""
     harm, unknown = [], []
-    for one in trial.watched:
-        if not one.probes or trial.injected is None:
-            unknown.append(f"the WAL positions of the standbys of {one.instance} were not probed")
-        for over in handovers(one.probes, trial.stops, trial.injected or 0.0):
-            leads = measure_leads(one, over, trial.hit)
+    for watched in trial.watched:
+        if not watched.probes or trial.injected is None:
+            unknown.append(f"the WAL positions of the standbys of {watched.instance} were not probed")
+        for handover in handovers(watched.probes, trial.stops, trial.injected or 0.0):
+            leads = measure_leads(watched, handover, trial.hit)
             if leads is None:
-                unknown.append(f"{over.new} was not asked for its WAL position before it was promoted")
+                unknown.append(f"{handover.new} was not asked for its WAL position before it was promoted")
             harm += [
-                f"{over.new} was promoted although {node} had {more} more bytes of {one.instance}'s WAL"
+                f"{handover.new} was promoted although {node} had {more} more bytes of {watched.instance}'s WAL"
                 for node, more in (leads or {}).items()
             ]
     return judged(harm, unknown)
@@ -188,26 +195,26 @@ def most_advanced(trial: TrialRecord) -> Judgement:
 
 
 def reads_stay(trial: TrialRecord) -> Judgement:
-    """Check that the rows that the readers of the trial's instance saw were there at the end, acknowledged or not."""
-    own = trial.own
-    if not own.counted:
+    """Check that each test row that a reader saw, acknowledged or not, is still on the primary after the trial."""
+    watched = trial.own
+    if not watched.counted:
         return judged(
             [],
             [
                 (
-                    f"the commits of {own.instance} were never counted, "
+                    f"the commits of {watched.instance} were never counted, "
                     "so it is unknown whether rows that were read still exist"
                 )
             ],
         )
-    if not any(one.ok for one in own.reads):
-        return judged([], [f"nothing of {own.instance} was read"])
-    count = own.counted[-1]
+    if not any(read.ok for read in watched.reads):
+        return judged([], [f"nothing of {watched.instance} was read"])
+    count = watched.counted[-1]
     gone: dict[str, set[int]] = defaultdict(set)
-    for one in own.reads:
+    for read in watched.reads:
         # What was read after the count, or written after its last number, it says nothing about. 0 is no row.
-        if one.ok and one.t <= count.t and 0 < one.seq <= count.up_to and not has(count, one.seq):
-            gone[one.vip].add(one.seq)
+        if read.ok and read.t <= count.t and 0 < read.seq <= count.up_to and not has(count, read.seq):
+            gone[read.vip].add(read.seq)
     return judged(
         f"{len(seqs)} rows that were read through {vip} are gone (the first is {min(seqs)})"
         for vip, seqs in sorted(gone.items())
@@ -221,35 +228,35 @@ def reads_in_order(trial: TrialRecord) -> Judgement:
     replayed less: nothing is promised from one to the other.
     """
     harm, unknown = [], []
-    for one in trial.watched:
-        answered = [read for read in one.reads if read.ok]
+    for watched in trial.watched:
+        answered = [read for read in watched.reads if read.ok]
         if any(read.connection is None for read in answered):
-            unknown.append(f"the history does not record the connections of the reads of {one.instance}")
-        for (vip, _), reads in connections(one).items():
+            unknown.append(f"the history does not record the connections of the reads of {watched.instance}")
+        for (vip, _), reads in connections(watched).items():
             back = [(before, read) for before, read in pairwise(reads) if read.seq < before.seq]
             if back:
                 before, read = back[0]
                 harm.append(f"reads through {vip} went back on one connection, from {before.seq} to {read.seq}")
-    if not any(read.ok for one in trial.watched for read in one.reads):
+    if not any(read.ok for watched in trial.watched for read in watched.reads):
         unknown.append("nothing was read")
     return judged(harm, unknown)
 
 
 def connections(watched: Watched) -> dict[tuple[str, int], list[Read]]:
-    """Return (VIP, connection) → its answered reads in order of time: a connection does one after the other."""
-    found: dict[tuple[str, int], list[Read]] = defaultdict(list)
-    for one in sorted(watched.reads, key=lambda read: read.t):
-        if one.ok and one.connection is not None:
-            found[one.vip, one.connection].append(one)
-    return dict(found)
+    """Return (VIP, connection number) → the successful test reads on that connection, in order of time."""
+    grouped: dict[tuple[str, int], list[Read]] = defaultdict(list)
+    for test_read in sorted(watched.reads, key=lambda read: read.t):
+        if test_read.ok and test_read.connection is not None:
+            grouped[test_read.vip, test_read.connection].append(test_read)
+    return dict(grouped)
 
 
 def times_back(reads: tuple[Read, ...]) -> int:
     """Return how often a read through a VIP showed an older row than the answer before it, on any connection."""
     times, newest = 0, dict[str, Read]()
-    for one in sorted((read for read in reads if read.ok), key=lambda read: read.t):
-        times += went_back(newest.get(one.vip), one)
-        newest[one.vip] = one
+    for answer in sorted((read for read in reads if read.ok), key=lambda read: read.t):
+        times += went_back(newest.get(answer.vip), answer)
+        newest[answer.vip] = answer
     return times
 
 
@@ -264,32 +271,40 @@ def fenced_has_stopped(trial: TrialRecord) -> Judgement:
     if trial.fencings is None:
         return judged([], ["the journals' fencing records are not available"])
     counted = tuple(_counted(trial, trial.fencings))
-    harm, seen = [], []
-    for one, at in counted:
-        stops = [stop for stop in trial.stops if stop.node == one.target]
-        words = f"{one.target} counted as fenced {at - (trial.injected or 0.0):.2f} s after the fault"
+    harm, notes = [], []
+    for fencing, at in counted:
+        stops = [stop for stop in trial.stops if stop.node == fencing.target]
+        message = f"{fencing.target} counted as fenced {at - (trial.injected or 0.0):.2f} s after the fault"
         if any(stop.t <= at + CLOCK_S for stop in stops):
-            seen.append(words)
+            notes.append(message)
         elif later := next(iter(stops), None):
-            harm.append(f"{words}, and stopped {later.t - at:.2f} s later, by {later.reason}")
+            harm.append(f"{message}, and stopped {later.t - at:.2f} s later, by {later.reason}")
         else:
-            harm.append(f"{words}, and never stopped")
-    unlogged = tuple(_unlogged(trial, {one.target for one, _ in counted}))
+            harm.append(f"{message}, and never stopped")
+    unlogged = tuple(_unlogged(trial, {fencing.target for fencing, _ in counted}))
     # Without a power log there is no stop to be seen.
-    return judged([] if unlogged else harm, unlogged, "; ".join(seen) or "no node was fenced")
+    return judged([] if unlogged else harm, unlogged, "; ".join(notes) or "no node was fenced")
 
 
 def _counted(trial: TrialRecord, fencings: tuple[Fencing, ...]) -> Iterator[tuple[Fencing, float]]:
-    """Yield the first success with each node, and when, between the fault and its healing.
+    """Yield each node's first successful fencing between the fault and its healing, with the time when it ended.
+
+    A fencing that a node ran against itself is left out, because no other node relied on it.
 
     One that a node did to itself is none that another relied on.
     """
     until, targets = trial.end if trial.healed is None else trial.healed, set[str]()
-    for one in sorted(fencings, key=lambda each: each.ended or 0.0):
-        within = one.ended is not None and (trial.injected or 0.0) <= one.ended <= until
-        if one.ended is not None and within and one.well and not one.itself and one.target not in targets:
-            targets.add(one.target)
-            yield one, one.ended
+    for fencing in sorted(fencings, key=lambda each: each.ended or 0.0):
+        within = fencing.ended is not None and (trial.injected or 0.0) <= fencing.ended <= until
+        if (
+            fencing.ended is not None
+            and within
+            and fencing.well
+            and not fencing.itself
+            and fencing.target not in targets
+        ):
+            targets.add(fencing.target)
+            yield fencing, fencing.ended
 
 
 def bystanders(trial: TrialRecord) -> Judgement:
@@ -300,15 +315,15 @@ def bystanders(trial: TrialRecord) -> Judgement:
         for stop in trial.stops
         if stop.t >= injected and stop.node not in trial.hit
     )
-    nodes = {node for one in trial.watched for node in one.nodes}.difference(trial.hit)
+    nodes = {node for watched in trial.watched for node in watched.nodes}.difference(trial.hit)
     return judged(harm, _unlogged(trial, nodes))
 
 
 def _unlogged(trial: TrialRecord, nodes: set[str]) -> Iterator[str]:
-    """Name the nodes whose stops were not logged."""
+    """Yield a message for each of the ``nodes`` without a power log, whose power-offs and resets can't be seen."""
     if not trial.select(Audited):
         yield NOT_INSPECTED
-    logged = {one.node for one in trial.select(Audited) if one.power_log}
+    logged = {audit.node for audit in trial.select(Audited) if audit.power_log}
     yield from (f"the stops of {node} are not logged" for node in sorted(nodes - logged))
 
 
@@ -316,23 +331,24 @@ def _unlogged(trial: TrialRecord, nodes: set[str]) -> Iterator[str]:
 
 
 def move_arrived(trial: TrialRecord) -> Judgement:
-    """Check that the target serves the database, and that both sides had the same rows when it was cut over."""
+    """Check that a database that the trial moved is served by its target, and had equal rows on both instances."""
     return _moves(trial, lambda one: one.target)
 
 
 def move_taken_back(trial: TrialRecord) -> Judgement:
-    """Check that the source still serves the database, and that both sides have the same rows."""
+    """Check that after a cancelled cutover the source instance still serves, and the target has the same rows."""
     return _moves(trial, lambda one: one.instance)
 
 
 def _moves(trial: TrialRecord, wanted: Callable[[DatabaseMoved], str]) -> Judgement:
-    harm, seen = [], []
-    for one in (move for watched in trial.watched for move in watched.moves):
-        if one.serving != wanted(one):
-            harm.append(f"the database from {one.instance} to {one.target} is served by {one.serving}")
-        harm += one.differences
-        seen.append(f"{one.serving} serves, {one.rows} rows are equal; closed for {one.gap_s:.2f} s")
-    return judged(harm, [] if seen else ["the move did not finish"], "; ".join(seen))
+    """Check that each database move ended with equal rows, and served by the instance that ``wanted`` returns."""
+    harm, notes = [], []
+    for moved in (move for watched in trial.watched for move in watched.moves):
+        if moved.serving != wanted(moved):
+            harm.append(f"the database from {moved.instance} to {moved.target} is served by {moved.serving}")
+        harm += moved.differences
+        notes.append(f"{moved.serving} serves, {moved.rows} rows are equal; closed for {moved.gap_s:.2f} s")
+    return judged(harm, [] if notes else ["the move did not finish"], "; ".join(notes))
 
 
 # What an archive gave back.
@@ -343,40 +359,40 @@ PUSH_S = 5.0
 
 def point_in_time(trial: TrialRecord) -> Judgement:
     """Check that an instance that was restored to a time had exactly what had been acknowledged by then."""
-    harm, seen = [], []
-    for one in (point for watched in trial.watched for point in watched.points):
-        at = f"{datetime.fromtimestamp(one.at, UTC):%H:%M:%S} UTC"
-        if one.missing:
-            harm.append(f"{one.instance} as of {at}: {one.missing} of {one.rows} rows were missing")
-        if one.surplus:
-            harm.append(f"{one.instance} as of {at}: {one.surplus} rows were there that were written later")
-        seen.append(f"{one.instance} as of {at}: {one.rows} rows, open after {one.seconds:.1f} s")
-    return judged(harm, [] if seen else ["no point in time was restored"], "; ".join(seen))
+    harm, notes = [], []
+    for restored in (point for watched in trial.watched for point in watched.points):
+        at = f"{datetime.fromtimestamp(restored.at, UTC):%H:%M:%S} UTC"
+        if restored.missing:
+            harm.append(f"{restored.instance} as of {at}: {restored.missing} of {restored.rows} rows were missing")
+        if restored.surplus:
+            harm.append(f"{restored.instance} as of {at}: {restored.surplus} rows were there that were written later")
+        notes.append(f"{restored.instance} as of {at}: {restored.rows} rows, open after {restored.seconds:.1f} s")
+    return judged(harm, [] if notes else ["no point in time was restored"], "; ".join(notes))
 
 
 def lost_log(trial: TrialRecord) -> Judgement:
-    """Check that what is gone with the last copy was too young to be archived."""
-    harm, unknown, seen = [], [], []
+    """Check that the loss of all of an instance's servers cost only commits too recent to be in the WAL archive."""
+    harm, unknown, notes = [], [], []
     for watched in trial.watched:
-        found = commits(watched)
-        if found is None or not watched.copies_lost:
+        comparison = commits(watched)
+        if comparison is None or not watched.copies_lost:
             unknown.append(f"the lost commits of {watched.instance} were not counted")
             continue
         loss = watched.copies_lost[0]
-        ages = [loss.t - write.t for write in watched.writes if write.seq in found.lost]
+        ages = [loss.t - write.t for write in watched.writes if write.seq in comparison.lost]
         oldest = max(0.0, *ages) if ages else 0.0
         what = f"{len(ages)} commits of {watched.instance} were lost, the oldest {oldest:.0f} s before the last copy"
         if oldest > loss.archived_s + PUSH_S:
             harm.append(f"{what}; they should have been archived after {loss.archived_s:g} s")
-        seen.append(what)
-    return judged(harm, unknown, "; ".join(seen))
+        notes.append(what)
+    return judged(harm, unknown, "; ".join(notes))
 
 
 def isolated(trial: TrialRecord) -> Judgement:
-    """Check that the transactions beside the beats saw what their isolation promises."""
-    seen, harm, unknown = [], [], []
-    for one in trial.transactions:
-        harm += [f"{found['words']} ({found['name']})" for found in one.anomalies]
-        unknown += [one.problem] if one.problem else []
-        seen += verdict_lines(one)
-    return judged(harm, unknown if seen else ["no transactions were judged"], "; ".join(seen))
+    """Check that the trial's test transactions showed no anomaly that their isolation level forbids."""
+    notes, harm, unknown = [], [], []
+    for verdict in trial.transactions:
+        harm += [f"{anomaly['words']} ({anomaly['name']})" for anomaly in verdict.anomalies]
+        unknown += [verdict.problem] if verdict.problem else []
+        notes += verdict_lines(verdict)
+    return judged(harm, unknown if notes else ["no transactions were judged"], "; ".join(notes))

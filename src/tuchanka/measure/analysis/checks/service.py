@@ -13,16 +13,19 @@ BLIND_S = 1.0
 
 
 def blind_s(trial: TrialRecord) -> float | None:
-    """Return the longest time without a beat between injection and stable service (or the last beat)."""
+    """Return the longest time in which no test write was started, between the fault and stable service.
+
+    Without stable service, the period ends at the last test write. None if no fault was injected.
+    """
     if trial.injected is None:
         return None
-    beats = [(one.due, one.due) for one in trial.writes] + [(one.due, one.t) for one in trial.own.served]
+    beats = [(write.due, write.due) for write in trial.writes] + [(write.due, write.t) for write in trial.own.served]
     until = trial.stable if trial.stable is not None else max([trial.injected, *(last for _, last in beats)])
     return longest_gap(beats, trial.injected, until)
 
 
 def watched(trial: TrialRecord) -> Judgement:
-    """Check that the recorder recorded all the time."""
+    """Check that the test client never paused for over ``BLIND_S``; if it did, the verdict is "not checked"."""
     blind = blind_s(trial)
     if blind is None or blind <= BLIND_S:
         return judged([], [] if trial.writes else ["no write was attempted"])
@@ -32,13 +35,13 @@ def watched(trial: TrialRecord) -> Judgement:
 
 
 def writes(trial: TrialRecord) -> Judgement:
-    """Check that writes came back, and were there at the end."""
-    away = [one for one in outages(trial.writes) if one.over is None]
+    """Check that the test writes resumed after the fault, and were still acknowledged at the end of the trial."""
+    unended = [outage for outage in outages(trial.writes) if outage.over is None]
     last = caused(trial)[-1:]
     if last and last[0].over is None:
         return Judgement("violated", "writes never came back")
     unknown = [] if trial.writes else ["no write was attempted"]
-    return judged(["no write was acknowledged at the end"] if away else [], unknown)
+    return judged(["no write was acknowledged at the end"] if unended else [], unknown)
 
 
 def fresh_reads(trial: TrialRecord) -> Judgement:
@@ -47,11 +50,11 @@ def fresh_reads(trial: TrialRecord) -> Judgement:
         return Judgement("not checked", "nothing was read through a standby VIP", required=False)
     last = caused(trial)[-1:]
     through = reads(trial, last[0] if last else None)
-    return judged(f"up-to-date reads through {one.vip} never resumed" for one in through if one.lost)
+    return judged(f"up-to-date reads through {summary.vip} never resumed" for summary in through if summary.lost)
 
 
 def stable(trial: TrialRecord) -> Judgement:
-    """Check that the service stayed back for a while."""
+    """Check that the service became stable after the fault; if it did not, the verdict is "not checked"."""
     return judged([], ["the service did not become stable again"] if trial.stable is None else [])
 
 
@@ -66,19 +69,19 @@ def _measure_wait(write: Write, stalls: Iterable[RecorderLate]) -> float:
 
 def unhindered(trial: TrialRecord) -> Judgement:
     """Check that no write was refused, or had to wait, between the fault and its healing."""
-    if trial.injected is None or not all(one.writes for one in trial.watched):
+    if trial.injected is None or not all(watched.writes for watched in trial.watched):
         return judged([], ["no write was attempted"])
     begin, end = trial.injected, trial.end if trial.healed is None else trial.healed
     harm = []
-    for one in trial.watched:
-        ours = [write for write in one.writes if begin <= write.due < end]
-        bad = sum(1 for write in ours if write.outcome != "acknowledged")
-        waits = (_measure_wait(write, trial.late) for write in ours if write.t - write.sent >= HANGING_S)
+    for watched in trial.watched:
+        during_fault = [write for write in watched.writes if begin <= write.due < end]
+        bad = sum(1 for write in during_fault if write.outcome != "acknowledged")
+        waits = (_measure_wait(write, trial.late) for write in during_fault if write.t - write.sent >= HANGING_S)
         late = [seconds for seconds in waits if seconds >= HANGING_S]
         if bad:
-            harm.append(f"{bad} writes of {one.instance} were not acknowledged")
+            harm.append(f"{bad} writes of {watched.instance} were not acknowledged")
         if late:
-            harm.append(f"{len(late)} writes of {one.instance} were late, by up to {max(late):.1f} s")
+            harm.append(f"{len(late)} writes of {watched.instance} were late, by up to {max(late):.1f} s")
     return judged(harm)
 
 
@@ -99,24 +102,24 @@ def check_unattended(trial: TrialRecord) -> Judgement:
 
 
 def alarms(trial: TrialRecord) -> Judgement:
-    """Find problems without an alarm, false alarms, and alarms that stay on after the repair."""
+    """Check the trial's alarms: none missing for a problem, none false, and none still active after the repair."""
     harm: list[str] = []
-    seen = trial.alarms
-    for one in seen:
-        if one.wrong and not one.alarms:
-            harm.append(f"no alarm reported that {one.wrong[0]}")
-        elif one.alarms and not one.wrong:
-            harm.append(f"{one.alarms[0]}, although nothing was wrong")
-        elif one.alarms and trial.restore and one.t >= trial.restore.t:
-            harm.append(f"{one.alarms[0]} was still active after the repair: {one.wrong[0]}")
-    closed = trial.restore and any(one.t >= trial.restore.t for one in seen)
+    samples = trial.alarms
+    for sample in samples:
+        if sample.wrong and not sample.alarms:
+            harm.append(f"no alarm reported that {sample.wrong[0]}")
+        elif sample.alarms and not sample.wrong:
+            harm.append(f"{sample.alarms[0]}, although nothing was wrong")
+        elif sample.alarms and trial.restore and sample.t >= trial.restore.t:
+            harm.append(f"{sample.alarms[0]} was still active after the repair: {sample.wrong[0]}")
+    closed = trial.restore and any(sample.t >= trial.restore.t for sample in samples)
     return judged(harm, [] if closed else ["the alarms were not checked after the repair"])
 
 
 def told(trial: TrialRecord) -> Judgement:
-    """Check that an alarm was on before the fault was taken back."""
+    """Check that a monitoring alarm was active at the last sample between the fault's injection and the repair."""
     until = trial.restore.t if trial.restore else float("inf")
-    during = [one for one in trial.alarms if (trial.injected or 0.0) <= one.t < until]
+    during = [sample for sample in trial.alarms if (trial.injected or 0.0) <= sample.t < until]
     if not during:
         return Judgement("not checked", "the alarms were not checked during the fault")
     return Judgement("kept") if during[-1].alarms else Judgement("violated", "no alarm was active during the fault")
@@ -125,10 +128,10 @@ def told(trial: TrialRecord) -> Judgement:
 def redundant(trial: TrialRecord) -> Judgement:
     """Check that at the end every standby of every instance streams."""
     harm, unknown = [], []
-    for one in trial.watched:
-        found = None if trial.injected is None else redundancy(one, trial.injected)
-        if found is None:
-            unknown.append(f"no primary of {one.instance} was asked for its standbys")
+    for watched in trial.watched:
+        standbys = None if trial.injected is None else redundancy(watched, trial.injected)
+        if standbys is None:
+            unknown.append(f"no primary of {watched.instance} was asked for its standbys")
         else:
-            harm += [f"{one.instance} on {node} did not stream at the end" for node in found.missing]
+            harm += [f"{watched.instance} on {node} did not stream at the end" for node in standbys.missing]
     return judged(harm, unknown)
