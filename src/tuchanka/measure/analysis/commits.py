@@ -27,31 +27,36 @@ class Commits:
 
 
 def commits(watched: Watched) -> Commits | None:
-    """Compare what was acknowledged with what was found; None if the commits weren't counted."""
+    """Compare the heartbeat client's test writes with the rows on the primary; None if those were never counted.
+
+    The result has the numbers of the lost writes, and of the writes that survived without a clean acknowledgement.
+    """
     if not watched.counted:
         return None
     count = watched.counted[-1]
 
     acknowledged = seqs(watched, "acknowledged")
-    calm = joined((one.first, one.last) for one in watched.served)
+    batched = joined((batch.first, batch.last) for batch in watched.served)
     after = ((count.up_to + 1, sys.maxsize),)
     return Commits(
-        lost=numbers_in(find_lost((*calm, *to_ranges(acknowledged)), count.ranges, count.up_to)),
+        lost=numbers_in(find_lost((*batched, *to_ranges(acknowledged)), count.ranges, count.up_to)),
         warned_found=frozenset(seq for seq in seqs(watched, "warned") if has(count, seq)),
         indeterminate_found=frozenset(seq for seq in seqs(watched, "indeterminate") if has(count, seq)),
         refused_found=frozenset(seq for seq in seqs(watched, "refused") - acknowledged if has(count, seq)),
-        uncounted=sum(1 for seq in acknowledged if seq > count.up_to) + length(calm) - length(without(calm, after)),
+        uncounted=sum(1 for seq in acknowledged if seq > count.up_to)
+        + length(batched)
+        - length(without(batched, after)),
     )
 
 
 def has(count: CommitsCounted, seq: int) -> bool:
-    """Whether the row of that number was found."""
+    """Say whether the test write with the sequence number ``seq`` is among the rows counted on the primary."""
     return any(low <= seq <= high for low, high in count.ranges)
 
 
 def seqs(watched: Watched, outcome: Outcome) -> frozenset[int]:
-    """Return the numbers of the beats with an outcome."""
-    return frozenset(one.seq for one in watched.writes if one.outcome == outcome)
+    """Return the sequence numbers of the heartbeat client's test writes that ended with this outcome."""
+    return frozenset(write.seq for write in watched.writes if write.outcome == outcome)
 
 
 # The load that a trial ran under.
@@ -89,23 +94,26 @@ class LoadFigures:
 
 
 def load_figures(trial: TrialRecord) -> LoadFigures | None:
-    """Return the figures of the load on the trial's instance; None where there was none."""
-    own = trial.own
-    if not own.load:
+    """Return the test load's transactions by outcome, and its speed before, during and after the fault.
+
+    None if the trial's instance had no load.
+    """
+    watched = trial.own
+    if not watched.load:
         return None
-    found = load_commits(own)
+    comparison = load_commits(watched)
     injected = math.inf if trial.injected is None else trial.injected
     stable = trial.end if trial.stable is None else trial.stable
-    before = [one for one in own.load if one.t <= injected]
-    after = [one for one in own.load if one.due >= stable and one.t > injected]
-    during = [one for one in own.load if one.t > injected and one.due < stable]
+    before = [part for part in watched.load if part.t <= injected]
+    after = [part for part in watched.load if part.due >= stable and part.t > injected]
+    during = [part for part in watched.load if part.t > injected and part.due < stable]
     return LoadFigures(
-        acknowledged=len(_numbers(own, "acknowledged")),
-        lost=None if found is None else len(found.lost),
-        warned=len(_numbers(own, "warned")),
-        indeterminate=len(_numbers(own, "indeterminate")),
-        indeterminate_survived=None if found is None else len(found.indeterminate_found),
-        refused=len(_numbers(own, "refused")),
+        acknowledged=len(_numbers(watched, "acknowledged")),
+        lost=None if comparison is None else len(comparison.lost),
+        warned=len(_numbers(watched, "warned")),
+        indeterminate=len(_numbers(watched, "indeterminate")),
+        indeterminate_survived=None if comparison is None else len(comparison.indeterminate_found),
+        refused=len(_numbers(watched, "refused")),
         before=served(before),
         during=served(during),
         after=served(after),
@@ -113,14 +121,14 @@ def load_figures(trial: TrialRecord) -> LoadFigures | None:
 
 
 def load_commits(watched: Watched) -> Commits | None:
-    """Compare what the load's clients were told with what was found; None if the commits weren't counted."""
+    """Compare the outcomes that the test load's clients saw with the rows on the primary; None if never counted."""
     if watched.load_counted is None:
         return None
-    there = joined(watched.load_counted.ranges)
+    on_primary = joined(watched.load_counted.ranges)
 
     def found(outcome: Outcome) -> frozenset[int]:
         numbers = _numbers(watched, outcome)
-        return numbers - numbers_in(without(to_ranges(numbers), there))
+        return numbers - numbers_in(without(to_ranges(numbers), on_primary))
 
     return Commits(
         lost=numbers_in(find_lost(to_ranges(_numbers(watched, "acknowledged")), watched.load_counted.ranges)),
@@ -132,31 +140,32 @@ def load_commits(watched: Watched) -> Commits | None:
 
 
 def _numbers(watched: Watched, outcome: Outcome) -> frozenset[int]:
-    return numbers_in(pair for one in watched.load for pair in getattr(one, outcome))
+    """Return the sequence numbers of the test load's transactions that ended with this outcome."""
+    return numbers_in(pair for interval in watched.load for pair in getattr(interval, outcome))
 
 
 def served(parts: Sequence[LoadServed]) -> Served | None:
-    """Return what clients got in successive parts of the load; None where there is none."""
-    seconds = sum(one.t - one.due for one in parts)
+    """Return the test load's commits per second and p99 latency over these intervals; None if they span no time."""
+    seconds = sum(part.t - part.due for part in parts)
     if seconds <= 0:
         return None
     waits: Counter[float] = Counter()
-    for one in parts:
-        for wait, times in one.waits:
+    for part in parts:
+        for wait, times in part.waits:
             waits[wait] += int(times)
     return Served(sum(map(acknowledged, parts)) / seconds, find_percentile(waits, 0.99))
 
 
 def acknowledged(part: LoadServed) -> int:
-    """Return how many transactions were acknowledged in a part."""
+    """Return how many of the test load's transactions were acknowledged in one recorded interval."""
     return sum(last - first + 1 for first, last in part.acknowledged)
 
 
 def find_percentile(waits: Counter[float], share: float) -> float | None:
-    """Return the shortest wait that at least this share of them doesn't exceed."""
-    enough, seen = share * waits.total(), 0
+    """Return the percentile ``share`` (0 to 1) of a histogram of wait in seconds → count; None if it is empty."""
+    enough, cumulative = share * waits.total(), 0
     for wait, times in sorted(waits.items()):
-        seen += times
-        if seen >= enough:
+        cumulative += times
+        if cumulative >= enough:
             return wait
     return None

@@ -18,7 +18,7 @@ class Objectives:
 
     @classmethod
     def of(cls, drill: DrillStarted | None) -> Objectives:
-        """Return the objectives that a history has recorded."""
+        """Return the RTO and RPO that a drill recorded at its start; without a drill, objectives with no limits."""
         return cls(drill.max_outage_s, drill.max_lost, drill.max_lost_s) if drill else cls()
 
     @property
@@ -76,8 +76,8 @@ def _longest_outage(trial: TrialRecord) -> float | None:
     lengths = [outage.over - outage.began for outage in every if outage.over is not None]
     if len(lengths) < len(every):
         return None
-    ours = caused(trial)
-    _, over = away(trial, ours)
+    of_fault = caused(trial)
+    _, over = away(trial, of_fault)
     if over is not None and not trial.started.planned:
-        lengths.append(over - count_from(trial, ours[0].began))
+        lengths.append(over - count_from(trial, of_fault[0].began))
     return max(lengths, default=0.0)

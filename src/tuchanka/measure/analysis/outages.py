@@ -62,8 +62,8 @@ class Reads:
 
 
 def outages(writes: tuple[Write, ...]) -> tuple[Outage, ...]:
-    """Return every outage of ``writes``, which are in order of ``seq``."""
-    found = []
+    """Return each run of consecutive test writes that were not acknowledged; ``writes`` are ordered by ``seq``."""
+    result = []
     runs = [(good, list(run)) for good, run in groupby(writes, key=lambda one: one.outcome == "acknowledged")]
     for index, (good, run) in enumerate(runs):
         if good:
@@ -71,7 +71,7 @@ def outages(writes: tuple[Write, ...]) -> tuple[Outage, ...]:
         # Beats overlap: a later beat's answer may come first. The outage is over with the first answer of any of
         # the beats up to the next outage.
         after = min(runs[index + 1][1], key=lambda one: one.t) if index + 1 < len(runs) else None
-        found.append(
+        result.append(
             Outage(
                 first=run[0].seq,
                 last=run[-1].seq,
@@ -81,11 +81,11 @@ def outages(writes: tuple[Write, ...]) -> tuple[Outage, ...]:
                 first_seq=after.seq if after else None,
             )
         )
-    return tuple(found)
+    return tuple(result)
 
 
 def service_beats(trial: TrialRecord) -> tuple[Write, ...]:
-    """Return the beats that show the outages: the writes, or the queries for a primary if nothing may be written."""
+    """Return the trial's test writes; for a read-only measurement, its probes of the primary converted to writes."""
     if trial.writes:
         return trial.writes
     queries = (read for read in trial.reads if read.vip == PRIMARY)
@@ -93,7 +93,7 @@ def service_beats(trial: TrialRecord) -> tuple[Write, ...]:
 
 
 def as_write(read: Read, seq: int) -> Write:
-    """Return a query for a primary as the write that it stands for."""
+    """Convert a read-only probe of the primary to the test write number ``seq``, acknowledged if the probe was ok."""
     return Write(read.t, read.instance, seq, read.due, read.due, "acknowledged" if read.ok else "refused", read.error)
 
 
@@ -105,28 +105,29 @@ def count_from(trial: TrialRecord, began: float) -> float:
 
 
 def caused(trial: TrialRecord) -> tuple[Outage, ...]:
-    """Return the outages of the trial between injection and stable service.
+    """Return the write outages that the trial's fault caused: between its injection and stable service.
 
-    A beat that was under way when the fault struck was due before it: what counts is that an outage's last outcome
-    came after the injection, and that it began before the service was stable (or the trial's end where it never
-    was). One that was over before the injection is not the fault's, however late the last of its beats was given up.
+    A test write may have been under way at the injection, so an outage counts if its last outcome came after the
+    injection, and it began before the service was stable (or else the trial ended). One that was over before the
+    injection doesn't count, however late its last write timed out.
     """
     injected = trial.injected
     if injected is None:
         return ()
     until = trial.end if trial.stable is None else trial.stable
     return tuple(
-        one
-        for one in outages(trial.writes)
-        if one.known >= injected and one.began <= until and (one.over is None or one.over >= injected)
+        outage
+        for outage in outages(trial.writes)
+        if outage.known >= injected and outage.began <= until and (outage.over is None or outage.over >= injected)
     )
 
 
 def away(trial: TrialRecord, ours: tuple[Outage, ...]) -> tuple[float | None, float | None]:
-    """Return since when and until when writes were away, of the outages that the trial caused.
+    """Return the start and end time of a trial's write downtime, given the outages ``ours`` that it caused.
 
-    A fault counts from when it took effect to the end of its last outage. An operation prepares itself while
-    everything is served, and may come by several nodes: of its outages the longest counts, from its first beat on.
+    A fault counts from its injection to the end of its last outage. A planned operation prepares while clients are
+    served, and may visit several nodes, so its longest outage counts. The end is None if there was no outage, or it
+    never ended.
     """
     if not ours or not trial.started.planned:
         return trial.injected, ours[-1].over if ours else None
@@ -135,10 +136,13 @@ def away(trial: TrialRecord, ours: tuple[Outage, ...]) -> tuple[float | None, fl
 
 
 def waits(writes: tuple[Write, ...], away: tuple[Outage, ...]) -> Waits:
-    """Return what clients met in the outages: each failed beat stands for the time until the next one was due."""
+    """Return for how many seconds of the outages ``away`` writes were refused at once, and for how many they hung.
+
+    Each failed test write stands for the time until the next one was due.
+    """
     refused = hanging = 0.0
     for write, following in pairwise(writes):
-        if any(one.first <= write.seq <= one.last for one in away):
+        if any(outage.first <= write.seq <= outage.last for outage in away):
             if write.t - write.due >= HANGING_S:
                 hanging += following.due - write.due
             elif write.outcome != "warned":  # that was an answer, and no refusal
@@ -147,35 +151,36 @@ def waits(writes: tuple[Write, ...], away: tuple[Outage, ...]) -> Waits:
 
 
 def reads(trial: TrialRecord, after: Outage | None) -> tuple[Reads, ...]:
-    """Return how the reads through each standby VIP fared between injection and stable service.
+    """Summarize the test reads through each standby VIP, from the fault's injection until the service was stable.
 
-    A read is good where it answered, showed a row at most ``FRESH_S`` old and, once writes had been away (``after``,
-    the last outage), one at least as new as the first write after that.
+    A read is good if it showed a row at most ``FRESH_S`` old. If writes had an outage (``after`` is the last one),
+    that row must also be at least as new as the first write after it.
     """
     injected = trial.injected
     if injected is None:
         return ()
     until = trial.end if trial.stable is None else trial.stable
     # A read that was under way when the fault struck was due before it.
-    ours = [one for one in trial.reads if one.t >= injected and one.due <= until]
-    return tuple(_through(vip, own, after) for vip, own in _by_vip(trial, ours).items())
+    during_fault = [read for read in trial.reads if read.t >= injected and read.due <= until]
+    return tuple(_through(vip, of_vip, after) for vip, of_vip in _by_vip(trial, during_fault).items())
 
 
 def later_reads(trial: TrialRecord) -> tuple[Reads, ...]:
-    """Return how the reads through each standby VIP fared during the repair: after the service was stable.
+    """Summarize the test reads through each standby VIP after the service was stable again, during the repair.
 
     A read is good where it answered and showed a row at most ``FRESH_S`` old.
     """
     if trial.stable is None:
         return ()
-    ours = [one for one in trial.reads if one.due > trial.stable]
-    return tuple(_through(vip, own, None) for vip, own in _by_vip(trial, ours).items() if own)
+    later = [read for read in trial.reads if read.due > trial.stable]
+    return tuple(_through(vip, of_vip, None) for vip, of_vip in _by_vip(trial, later).items() if of_vip)
 
 
 def _by_vip(trial: TrialRecord, ours: list[Read]) -> dict[str, list[Read]]:
+    """Group the test reads ``ours`` by standby VIP; each VIP of the trial gets a list, which may be empty."""
     grouped: dict[str, list[Read]] = defaultdict(list)
-    for one in ours:
-        grouped[one.vip].append(one)
+    for read in ours:
+        grouped[read.vip].append(read)
     return {vip: grouped[vip] for vip in trial.vips}
 
 
@@ -185,12 +190,15 @@ def is_fresh(read: Read) -> bool:
 
 
 def went_back(before: Read | None, read: Read) -> bool:
-    """Whether a read shows less than the answer before it; one that was under way when that came may."""
+    """Say whether a test read saw an older row than the read ``before``, although it was due after that answer."""
     return before is not None and read.seq < before.seq and read.due >= before.t
 
 
 def is_good(read: Read, after: Outage | None) -> bool:
-    """Whether a read is fresh, see ``reads``; where the outage never ended, nothing is fresh after its begin."""
+    """Say whether a test read showed a recent row, and one written after the write outage ``after``, if any.
+
+    Only reads that were due after that outage began need such a row; if it never ended, none of them is good.
+    """
     if not is_fresh(read):
         return False
     if after is None or read.due < after.began:
@@ -199,6 +207,10 @@ def is_good(read: Read, after: Outage | None) -> bool:
 
 
 def _through(vip: str, ours: list[Read], after: Outage | None) -> Reads:
+    """Summarize the test reads ``ours`` through one standby VIP: failures, stale answers, and when they recovered.
+
+    ``after`` is the last write outage, if any: a later read is stale unless it shows a write from after that outage.
+    """
     bad = [index for index, one in enumerate(ours) if not is_good(one, after)]
     good_after = ours[bad[-1] + 1 :] if bad else ours
     return Reads(
@@ -218,21 +230,21 @@ def longest_without(ours: list[Read], good: Callable[[Read], bool]) -> float | N
     The reads are in order of ``due``.
     """
     longest, began = 0.0, None
-    for one in ours:
-        if not good(one) and began is None:
-            began = one.due
-        elif good(one) and began is not None:
-            longest, began = max(longest, one.t - began), None
+    for read in ours:
+        if not good(read) and began is None:
+            began = read.due
+        elif good(read) and began is not None:
+            longest, began = max(longest, read.t - began), None
     return longest if began is None else None
 
 
 def longest_gap(beats: list[tuple[float, float]], begin: float, end: float) -> float:
-    """Return the longest time between ``begin`` and ``end`` without a beat: there the recorder was blind.
+    """Return the longest time between ``begin`` and ``end`` in which the test client started no write.
 
-    ``beats`` are the periods in which beats were sent; a single beat is a moment.
+    ``beats`` are the periods (first, last) in which it sent writes; a single write has first == last.
     """
-    longest, seen = 0.0, begin
+    longest, covered_until = 0.0, begin
     for first, last in sorted(beats):
         if first < end and last > begin:
-            longest, seen = max(longest, first - seen), max(seen, last)
-    return max(longest, end - seen)
+            longest, covered_until = max(longest, first - covered_until), max(covered_until, last)
+    return max(longest, end - covered_until)

@@ -33,7 +33,7 @@ class Interruption:
 
     @property
     def reacted(self) -> bool:
-        """Whether the cluster did anything."""
+        """Whether this interruption of the primary led to a failover or a node's reset."""
         return self.failover or self.reset
 
 
@@ -56,23 +56,29 @@ class Share:
 
     @property
     def share(self) -> float:
-        """The share that was seen."""
+        """The fraction of these interruptions of the primary that led to a failover or a node's reset."""
         return self.reacted / self.count
 
 
 def shares(interruptions: Iterable[Interruption]) -> tuple[Share, ...]:
-    """Return the share for each kind and span of durations of which there was any."""
+    """Group interruptions of a primary by kind and duration; return how often each group caused failover or reset."""
     every = tuple(interruptions)
-    found = []
+    groups = []
     for kind in KINDS:
         for least, most in pairwise(EDGES):
-            ours = [one for one in every if one.kind == kind and least <= one.seconds < most]
-            if ours:
-                reacted = sum(1 for one in ours if one.reacted)
-                away = [one.away for one in ours if one.away is not None]
-                cost = round(median(away), 2) if away else None
-                found.append(Share(kind, least, most, len(ours), reacted, *wilson(reacted, len(ours)), cost))
-    return tuple(found)
+            group = [
+                interruption
+                for interruption in every
+                if interruption.kind == kind and least <= interruption.seconds < most
+            ]
+            if group:
+                reacted = sum(1 for interruption in group if interruption.reacted)
+                downtimes = [interruption.away for interruption in group if interruption.away is not None]
+                median_downtime = round(median(downtimes), 2) if downtimes else None
+                groups.append(
+                    Share(kind, least, most, len(group), reacted, *wilson(reacted, len(group)), median_downtime)
+                )
+    return tuple(groups)
 
 
 def without_writes(acknowledged: Sequence[float]) -> float:
@@ -81,18 +87,19 @@ def without_writes(acknowledged: Sequence[float]) -> float:
 
 
 def limits(interruptions: Iterable[Interruption], kind: Kind) -> tuple[float, float] | None:
-    """Return the seconds of the longest interruption without a reaction, and of the shortest with one.
+    """Return the seconds of the longest tolerated interruption, and of the shortest that caused failover or reset.
 
-    The first is above the second where chance decides. None unless there was one of each.
+    Only the primary's interruptions of this ``kind`` count. The first value exceeds the second where chance decides.
+    None unless there was one of each.
     """
-    ours = [one for one in interruptions if one.kind == kind]
-    passed = [one.seconds for one in ours if not one.reacted]
-    noticed = [one.seconds for one in ours if one.reacted]
-    return (max(passed), min(noticed)) if passed and noticed else None
+    of_kind = [interruption for interruption in interruptions if interruption.kind == kind]
+    tolerated = [interruption.seconds for interruption in of_kind if not interruption.reacted]
+    noticed = [interruption.seconds for interruption in of_kind if interruption.reacted]
+    return (max(tolerated), min(noticed)) if tolerated and noticed else None
 
 
 def wilson(hits: int, count: int) -> tuple[float, float]:
-    """Return where a share lies with 95 %, of which ``hits`` of ``count`` were seen.
+    """Return the 95 % confidence interval (low, high) of the proportion ``hits`` / ``count``, by Wilson's score.
 
     Source: E. B. Wilson, "Probable inference, the law of succession, and statistical inference" (1927).
     """

@@ -15,15 +15,14 @@ STOP_S = 1.0
 
 
 def primary_spans(probes: tuple[RoleProbe, ...], node: str) -> tuple[Span, ...]:
-    """Return when ``node`` was primary, as far as it said so itself.
+    """Return the periods (begin, end) in which ``node`` answered the role probes as primary.
 
-    One answer says that it was at some moment between ``due`` and ``t``; between successive answers of ``primary``
-    it is taken to have stayed so. Any other answer, and none, ends a span: of a node that can't be reached nothing
-    is claimed.
+    An answer holds for some moment between its ``due`` and ``t``, and the role is assumed to last between successive
+    answers. Any other answer, or none, ends a period: nothing is claimed of an unreachable node.
     """
-    own = sorted((one for one in probes if one.node == node), key=lambda one: (one.due, one.t))
+    of_node = sorted((one for one in probes if one.node == node), key=lambda one: (one.due, one.t))
     spans = []
-    for is_primary, run in groupby(own, key=lambda one: one.role == "primary"):
+    for is_primary, run in groupby(of_node, key=lambda one: one.role == "primary"):
         if is_primary:
             answers = list(run)
             spans.append((answers[0].due, max(one.t for one in answers)))
@@ -38,7 +37,7 @@ def dual_primary_s(probes: tuple[RoleProbe, ...]) -> float | None:
     if not probes:
         return None
     edges = []
-    for node in {one.node for one in probes}:
+    for node in {probe.node for probe in probes}:
         for begin, end in _joined(primary_spans(probes, node)):
             edges += [(begin, 1), (end, -1)]
     total, depth, before = 0.0, 0, 0.0
@@ -72,8 +71,8 @@ class Handover:
 def handovers(
     probes: tuple[RoleProbe, ...], stops: tuple[MachineStopped, ...], injected: float
 ) -> tuple[Handover, ...]:
-    """Return every handover after ``injected``, in order of time."""
-    spans = sorted((*span, node) for node in {one.node for one in probes} for span in primary_spans(probes, node))
+    """Return each change of the primary's node after the time ``injected``, in order, as the role probes show."""
+    spans = sorted((*span, node) for node in {probe.node for probe in probes} for span in primary_spans(probes, node))
     return tuple(
         _handover(probes, stops, (old, end), (new, begin))
         for (_, end, old), (begin, _, new) in pairwise(spans)
@@ -84,20 +83,29 @@ def handovers(
 def _handover(
     probes: tuple[RoleProbe, ...], stops: tuple[MachineStopped, ...], old: tuple[str, float], new: tuple[str, float]
 ) -> Handover:
+    """Describe a change of the primary, with the seconds between the old one's end and the new one's start.
+
+    ``old`` is a node and when it last answered as primary; ``new`` is a node and when it first did. ``probes`` are
+    the nodes' answers about their roles, and ``stops`` the machines' power-offs and resets.
+    """
     (before, since), (after, at) = old, new
     # That it is no primary (any more), it says itself, or its kernel by refusing connections.
     latest: float | None
-    no = [one for one in probes if one.node == before and one.due > since and (one.closed or one.role == "standby")]
-    if no and no[0].t <= at:
-        last, latest = since, no[0].t
+    demoted = [
+        probe
+        for probe in probes
+        if probe.node == before and probe.due > since and (probe.closed or probe.role == "standby")
+    ]
+    if demoted and demoted[0].t <= at:
+        last, latest = since, demoted[0].t
     else:
         # Silence says nothing. It could accept writes until its machine stopped, whatever became of it before.
         stopped = [_could_until(stop, at) for stop in stops if stop.node == before and stop.t >= since - STOP_S]
         last = max(since, stopped[0]) if stopped else since
         latest = last if stopped else None
-    mine = [one for one in probes if one.node == after]
-    not_yet = [one.due for one in mine if one.due < at and one.role != "primary"]
-    first = next(one for one in mine if one.due == at and one.role == "primary")
+    of_new = [probe for probe in probes if probe.node == after]
+    not_yet = [probe.due for probe in of_new if probe.due < at and probe.role != "primary"]
+    first = next(probe for probe in of_new if probe.due == at and probe.role == "primary")
     return Handover(
         old=before,
         new=after,
@@ -110,9 +118,10 @@ def _handover(
 
 
 def _could_until(stop: MachineStopped, at: float) -> float:
-    """Return until when a machine ran that stopped; so much less if it was frozen when another began (``at``).
+    """Return the last time at which a stopped machine could accept writes; ``at`` is when the new primary began.
 
-    What is frozen accepts nothing: one that goes on for a moment after its replacement overlaps for that moment.
+    A frozen machine accepts nothing, so the time that it was frozen after ``at`` is subtracted from its stop time. If
+    it never thawed, the result is when it froze.
     """
     if stop.frozen is None:
         return stop.t
@@ -152,16 +161,19 @@ class Redundancy:
 
 
 def redundancy(watched: Watched, injected: float) -> Redundancy | None:
-    """Return how the standbys fared after the fault; None where no primary was asked."""
-    seen = [one for one in watched.streaming if one.due >= injected]
-    if not seen:
+    """Return whether a standby stopped streaming after the fault at ``injected``, until when, and which still has.
+
+    None if no primary's pg_stat_replication was sampled since.
+    """
+    samples = [sample for sample in watched.streaming if sample.due >= injected]
+    if not samples:
         return None
     # A primary says it at least once a second: where none did, there was no primary to stream from.
-    dues = (injected, *(one.due for one in seen))
+    dues = (injected, *(sample.due for sample in samples))
     silent = [index for index, (before, due) in enumerate(pairwise(dues)) if due - before > SILENT_S]
-    short = [index + 1 for index, one in enumerate(seen) if _missing(watched, one)]
-    after = seen[max(short + silent) :] if short or silent else []
-    return Redundancy(bool(short or silent), after[0].t if after else None, _missing(watched, seen[-1]))
+    short = [index + 1 for index, sample in enumerate(samples) if _missing(watched, sample)]
+    after = samples[max(short + silent) :] if short or silent else []
+    return Redundancy(bool(short or silent), after[0].t if after else None, _missing(watched, samples[-1]))
 
 
 def measure_time_alone(states: Sequence[Streaming], acknowledged: Iterable[Span]) -> float | None:
@@ -185,11 +197,10 @@ def _missing(watched: Watched, seen: Streaming) -> tuple[str, ...]:
 
 
 def measure_leads(watched: Watched, handover: Handover, hit: Collection[str]) -> dict[str, int] | None:
-    """Return standby → the bytes of WAL that it had more than the promoted standby; None if that was not asked.
+    """Return standby → by how many bytes of WAL it was ahead of the promoted standby, for those that were ahead.
 
-    Only standbys count that could be asked, and were not hit.
-    What a standby had received is compared between the old primary's last answer and the promotion; of the others
-    an answer counts that came before the promoted one was asked: it had less then, whatever came later.
+    None if the promoted standby's LSN was not probed between the old primary's last answer and the promotion. Another
+    standby counts only with an answer from before that probe, and only if the fault did not ``hit`` it.
     """
 
     def asked(probe: RoleProbe) -> bool:
@@ -200,16 +211,16 @@ def measure_leads(watched: Watched, handover: Handover, hit: Collection[str]) ->
             and probe.t <= handover.at
         )
 
-    of_new = [one for one in watched.probes if one.node == handover.new and asked(one)]
+    of_new = [answer for answer in watched.probes if answer.node == handover.new and asked(answer)]
     if not of_new:
         return None
     last = of_new[-1]
     most: dict[str, int] = {}
-    for one in watched.probes:
-        if one.node not in {handover.new, handover.old, *hit} and asked(one) and one.t <= last.due:
-            most[one.node] = max(most.get(one.node, 0), one.lsn or 0)
-    had = last.lsn or 0
-    return {node: lsn - had for node, lsn in most.items() if lsn > had}
+    for answer in watched.probes:
+        if answer.node not in {handover.new, handover.old, *hit} and asked(answer) and answer.t <= last.due:
+            most[answer.node] = max(most.get(answer.node, 0), answer.lsn or 0)
+    promoted_lsn = last.lsn or 0
+    return {node: lsn - promoted_lsn for node, lsn in most.items() if lsn > promoted_lsn}
 
 
 # VIPs: on how many nodes one was at once, from the answers to ARP requests.
@@ -224,12 +235,13 @@ def shared_s(holders: tuple[VipHolders, ...]) -> dict[str, float]:
     Every request counts from its sending to its last answer, successive ones together; 0 where each had one answer.
     """
     asked: dict[str, list[VipHolders]] = defaultdict(list)
-    for one in holders:
-        asked[one.vip].append(one)
-    return {vip: _longest_shared(own) for vip, own in asked.items()}
+    for answer in holders:
+        asked[answer.vip].append(answer)
+    return {vip: _longest_shared(of_vip) for vip, of_vip in asked.items()}
 
 
 def _longest_shared(own: list[VipHolders]) -> float:
+    """Return the longest time in seconds for which several nodes answered successive ARP probes of one VIP."""
     longest = 0.0
     for several, run in groupby(sorted(own, key=lambda one: one.due), key=lambda one: len(one.nodes) > 1):
         if several:
