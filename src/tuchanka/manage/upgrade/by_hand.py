@@ -34,22 +34,22 @@ printf '%s\\n' "$1" >> "$file"
 
 
 def merged(rendered: str, found: str, now: str) -> str:
-    """Return the text of ``now`` with all that was changed by hand in ``found``, which was ``rendered`` once."""
-    was, there, lines = (text.splitlines() for text in (rendered, found, now))
-    for kind, begin, end, first, last in reversed(SequenceMatcher(None, was, there, autojunk=False).get_opcodes()):
+    """Merge three ways: apply to the text ``now`` the manual edits that turned ``rendered`` into ``found``."""
+    base, edited, lines = (text.splitlines() for text in (rendered, found, now))
+    for kind, begin, end, first, last in reversed(SequenceMatcher(None, base, edited, autojunk=False).get_opcodes()):
         if kind == "equal":
             continue
-        gone = [line for line in was[begin:end] if line.strip() and line in lines]
-        before = (lines.index(line) + 1 for line in reversed(was[:begin]) if line.strip() and line in lines)
+        gone = [line for line in base[begin:end] if line.strip() and line in lines]
+        before = (lines.index(line) + 1 for line in reversed(base[:begin]) if line.strip() and line in lines)
         place = lines.index(gone[0]) if gone else next(before, 0)
-        lines[place:place] = there[first:last]
+        lines[place:place] = edited[first:last]
         for line in gone:
             lines.remove(line)
     return "".join(f"{line}\n" for line in lines)
 
 
 def added(rendered: str, found: str) -> list[str]:
-    """Return the lines that say something, and were written by hand."""
+    """Return the lines of the file text ``found`` that the ``rendered`` text lacks, except comments and blanks."""
     known = {*map(str.strip, rendered.splitlines())}
     lines = [line.strip() for line in found.splitlines()]
     return [line for line in lines if line and not line.startswith("#") and line not in known]
@@ -67,53 +67,56 @@ class ByHand:
 
 
 async def set_by_hand(deployment: Deployment, instance: Instance, new: InstancePaths) -> ByHand:
-    """Return what was set by hand for the instance, on any of its nodes.
+    """Return the manual configuration edits on an instance's nodes: those that an upgrade keeps, and those it drops.
 
-    What ``ALTER SYSTEM`` wrote is a node's own: the new version gets that of the primary.
+    ``new`` has the paths of the new version. Of ``ALTER SYSTEM`` settings, only the primary's are kept.
     """
 
     async def one(name: str) -> ByHand:
         node, rendered, old = deployment.machine(name), machine_files(deployment.topology, name), instance.paths
-        kept, left = list[str](), list[str]()
+        kept, dropped = list[str](), list[str]()
         for path, file in rendered.items():
             if not path.startswith(f"{old.config}/"):
                 continue
             lines = added(file.content, await _read(node, path) or file.content)
-            wrong = await _wrong(node, new, lines) if path.endswith(f"/{SETTINGS}") else {}
-            kept += [f"{path.rpartition('/')[2]}: {line}" for line in lines if line not in wrong]
-            left += [f"{line}: {why}" for line, why in wrong.items()]
+            rejected = await _wrong(node, new, lines) if path.endswith(f"/{SETTINGS}") else {}
+            kept += [f"{path.rpartition('/')[2]}: {line}" for line in lines if line not in rejected]
+            dropped += [f"{line}: {why}" for line, why in rejected.items()]
         lines = _system(await _read(node, f"{old.data}/{SYSTEM}"))
-        wrong = await _wrong(node, new, lines)
+        rejected = await _wrong(node, new, lines)
         standby = (await node.run(["test", "-e", f"{old.data}/standby.signal"], check=False)).status == 0
-        wrong |= {line: f"{name} is a standby" for line in lines if standby}
-        kept += [f"ALTER SYSTEM: {line}" for line in lines if line not in wrong]
-        left += [f"ALTER SYSTEM: {line}: {why}" for line, why in wrong.items()]
-        return ByHand(tuple(kept), tuple(left))
+        rejected |= {line: f"{name} is a standby" for line in lines if standby}
+        kept += [f"ALTER SYSTEM: {line}" for line in lines if line not in rejected]
+        dropped += [f"ALTER SYSTEM: {line}: {why}" for line, why in rejected.items()]
+        return ByHand(tuple(kept), tuple(dropped))
 
-    found = await together(*map(one, instance.nodes))
-    kept = dict.fromkeys(line for each in found for line in each.kept)
-    left = dict.fromkeys(line for each in found for line in each.left if line.rpartition(": ")[0] not in kept)
-    return ByHand(tuple(kept), tuple(left))
+    per_node = await together(*map(one, instance.nodes))
+    kept = dict.fromkeys(line for edits in per_node for line in edits.kept)
+    dropped = dict.fromkeys(line for edits in per_node for line in edits.left if line.rpartition(": ")[0] not in kept)
+    return ByHand(tuple(kept), tuple(dropped))
 
 
 async def with_changes(
     node: Node, old: Instance, new: Instance, before: Mapping[str, File], files: Mapping[str, File]
 ) -> dict[str, File]:
-    """Return the files with all that was changed by hand in those of ``before``, as far as the version takes it."""
-    found = dict(files)
+    """Return the ``new`` version's ``files``, merged with the manual edits of the ``old`` configuration on a node.
+
+    ``before`` are the old files as tuchanka rendered them. Settings that the new version rejects are left out.
+    """
+    result = dict(files)
     for path, file in files.items():
         folder, _, name = path.rpartition("/")
-        was = before.get(f"{old.paths.config}/{name}")
-        if folder != new.paths.config or was is None:
+        rendered = before.get(f"{old.paths.config}/{name}")
+        if folder != new.paths.config or rendered is None:
             continue
-        there = await _read(node, f"{old.paths.config}/{name}")
-        if there is None or there == was.content:
+        on_node = await _read(node, f"{old.paths.config}/{name}")
+        if on_node is None or on_node == rendered.content:
             continue
         if name == SETTINGS:
-            wrong = await _wrong(node, new.paths, added(was.content, there))
-            there = "".join(f"{line}\n" for line in there.splitlines() if line.strip() not in wrong)
-        found[path] = File(merged(was.content, there, file.content), file.mode, file.owner, file.group)
-    return found
+            rejected = await _wrong(node, new.paths, added(rendered.content, on_node))
+            on_node = "".join(f"{line}\n" for line in on_node.splitlines() if line.strip() not in rejected)
+        result[path] = File(merged(rendered.content, on_node, file.content), file.mode, file.owner, file.group)
+    return result
 
 
 async def take_system_settings(machine: Node, old: InstancePaths, new: InstancePaths) -> None:
@@ -128,21 +131,23 @@ async def take_system_settings(machine: Node, old: InstancePaths, new: InstanceP
 
 
 def _system(text: str | None) -> list[str]:
+    """Return the settings in a postgresql.auto.conf text, except the replication and recovery ones of the cluster."""
     return [line for line in added("", text or "") if not OF_CLUSTER.match(line)]
 
 
 async def _read(node: Runner, path: str) -> str | None:
+    """Return the text of a file on the node, read as postgres; None if it can't be read."""
     done = await node.run(["cat", "--", path], user="postgres", check=False)
     return done.stdout if done.status == 0 else None
 
 
 async def _wrong(node: Runner, paths: InstancePaths, lines: list[str]) -> dict[str, str]:
-    """Return the lines that the version's server doesn't take, and why."""
-    wrong = {}
+    """Return line → reason for the postgresql.conf ``lines`` that the PostgreSQL version of ``paths`` rejects."""
+    rejected = {}
     for line in lines:
         trying = ["sh", "-c", TRY, f"{paths.programs}/postgres", line]
         done = await node.run(trying, user="postgres", check=False)
         if done.status != 0:
-            told = re.search(r"LOG:  (?!skipping)(.*?)(?: in file .*)?$", done.stdout, re.MULTILINE)
-            wrong[line] = told[1] if told else "it is refused"
-    return wrong
+            logged = re.search(r"LOG:  (?!skipping)(.*?)(?: in file .*)?$", done.stdout, re.MULTILINE)
+            rejected[line] = logged[1] if logged else "it is refused"
+    return rejected

@@ -52,12 +52,17 @@ async def hand(
             with progress.step("maintenance", cluster.name) as note:
                 await set_maintenance(deployment, cluster, "on", note)
         await endpoint.prepare(deployment, old, new)
-        async with sessions_with(old, move.databases) as there, sessions_with(new, move.databases) as here:
+        async with (
+            sessions_with(old, move.databases) as old_sessions,
+            sessions_with(new, move.databases) as new_sessions,
+        ):
             # A server that is stopped in the gap writes there what it hasn't written yet.
-            await together(*(side.admin.ask_long("checkpoint;", what="the checkpoint") for side in (there, here)))
+            await together(
+                *(side.admin.ask_long("checkpoint;", what="the checkpoint") for side in (old_sessions, new_sessions))
+            )
             began = time.monotonic()
             with progress.step("hand over", f"→ {new.name}"):
-                done = await take(there, here, move, budget_s)
+                done = await take(old_sessions, new_sessions, move, budget_s)
         # From here on there is one way: the old side is closed, and the new one has everything.
         move = replace(move, turned=done.turned, kept=tuple(done.kept))
         record.write(deployment.path, replace(move, state="swapping"))
@@ -106,10 +111,14 @@ async def _serve(deployment: Deployment, move: Move, endpoint: Endpoint, home: s
 async def _go_on(
     deployment: Deployment, move: Move, endpoint: Endpoint, progress: Progress
 ) -> tuple[Deployment, Move]:
-    """Complete a cutover from the swap on, and subscribe the old side to the new; return the deployment and move."""
-    home = await endpoint.home(deployment)
-    await _serve(deployment, move, endpoint, home)
-    deployment = await endpoint.adopt(deployment, home, progress)
+    """Complete a cutover that can't be cancelled any more, and return the updated deployment and move.
+
+    Gives the new primary the clients' port or VIPs (``endpoint``), hands it to the cluster manager, and reverses the
+    logical replication.
+    """
+    primary_node = await endpoint.home(deployment)
+    await _serve(deployment, move, endpoint, primary_node)
+    deployment = await endpoint.adopt(deployment, primary_node, progress)
     with progress.step("turn round", f"→ {move.serving}"):
         old, new = await engine.sides(deployment, move)
         return deployment, await engine.turn_round(deployment, move, old, new)

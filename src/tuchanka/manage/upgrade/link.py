@@ -223,11 +223,13 @@ async def take_back(deployment: Deployment, upgrade: Upgrade) -> None:
 
 
 async def _stop(machine: Node, instance: Instance) -> None:
+    """Stop this version of the instance on the machine, if it runs."""
     if await pg_ctl.port(machine, instance.paths):
         await pg_ctl.stop(machine, instance.paths)
 
 
 async def _start(machine: Node, instance: Instance) -> None:
+    """Start this version of the instance on its own port, unless it runs there; stop it first if on another port."""
     # pg_upgrade's servers have ports of their own.
     if await pg_ctl.port(machine, instance.paths) != instance.port:
         await _stop(machine, instance)
@@ -235,7 +237,10 @@ async def _start(machine: Node, instance: Instance) -> None:
 
 
 async def _copy(deployment: Deployment, machine: Node, new: Instance, source: str, progress: Progress) -> None:
-    """Copy and start a standby of the new version; the node's old data stays until ``clean``."""
+    """Base-backup a standby of the ``new`` version from the node ``source``, unless done, and start it.
+
+    The old version's data stays on the machine until ``clean``.
+    """
     with progress.step("base backup", machine.name) as note:
         await wait_for_work(machine, new.paths, note)
         if (await machine.run(["test", "-e", new.paths.data], check=False)).status != 0:
@@ -270,5 +275,6 @@ def is_begun(deployment: Deployment, instance: Instance) -> bool:
 
 
 def _record_link(deployment: Deployment, instance: Instance, link: Link | None) -> None:
+    """Record in the journal that ``pg_upgrade --link`` is about to convert an instance's data; None clears that."""
     entry = read_entry(deployment.path, UpgradeEntry(instance.name))
     write_entry(deployment.path, replace(entry, link=link, trial_version=None))

@@ -95,9 +95,10 @@ class SamePort:
             await pg_ctl.start_to_stay(machine, self.following.paths)
 
     async def adopt(self, deployment: Deployment, home: str, progress: Progress) -> Deployment:
-        """Switch standbys, stack and topology to the new side's version, and return the updated deployment.
+        """After an upgrade's cutover, switch standbys, cluster manager and topology to the version that now serves.
 
-        The version that served is started again beside it, on another port.
+        ``home`` is the primary's node. The other version is restarted beside it, on another port. Returns the updated
+        deployment.
         """
         with progress.step("swap", self.cluster.name):
             await together(*(self._swap_node(deployment, name) for name in self.following.nodes if name != home))
@@ -163,8 +164,8 @@ async def finish(deployment: Deployment, move: Move, note: Note = lambda _: None
     both = versions(deployment, move)
     await must_serve(await side_of(deployment, move.serving), move)
     await servers.remove_servers(deployment, in_other_version(both.serving, both.following.postgresql))
-    half = both.serving.paths.beside(".copy")  # of an interrupted copy of the data files
-    await together(*(_remove_copy(deployment.machine(name), half) for name in both.serving.nodes))
+    intermediate = both.serving.paths.beside(".copy")  # of an interrupted copy of the data files
+    await together(*(_remove_copy(deployment.machine(name), intermediate) for name in both.serving.nodes))
     await engine.strip(deployment, move, note)
     record.forget(deployment.path, move)
 
@@ -217,43 +218,43 @@ async def copy_data_files(deployment: Deployment, move: Move, progress: Progress
         CommandFailed, DeadlineExceeded: another step failed.
     """
     old, new = await engine.sides(deployment, move)
-    home, follows = old.machine.name, f"{new.paths.data}/{FOLLOWS}"
-    if (await old.machine.run(["test", "-e", follows], check=False)).status != 0:
+    primary_node, marker = old.machine.name, f"{new.paths.data}/{FOLLOWS}"
+    if (await old.machine.run(["test", "-e", marker], check=False)).status != 0:
         await _convert_copy(deployment, move, old, new, progress)
-        await old.machine.run(["touch", follows], user="postgres")
+        await old.machine.run(["touch", marker], user="postgres")
     with progress.step("standbys", new.name) as note:
-        await servers.make_standbys(deployment, new.instance, home, note)
-    await together(*(storage.remove(deployment.machine(name), follows) for name in new.instance.nodes))
+        await servers.make_standbys(deployment, new.instance, primary_node, note)
+    await together(*(storage.remove(deployment.machine(name), marker) for name in new.instance.nodes))
     return engine.record_timelines(deployment, move, *await engine.sides(deployment, move))
 
 
 async def _convert_copy(deployment: Deployment, move: Move, old: Side, new: Side, progress: Progress) -> None:
     """Turn a base backup into the new version's primary, subscribed to the old: pg_createsubscriber, pg_upgrade."""
-    machine, home = old.machine, old.machine.name
-    half = old.paths.beside(".copy")
-    with progress.step("base backup", home) as note:
-        await wait_for_work(machine, half, note)
-        is_copied = await is_fresh_copy(machine, half, machine, old.paths)
+    machine, primary_node = old.machine, old.machine.name
+    intermediate = old.paths.beside(".copy")
+    with progress.step("base backup", primary_node) as note:
+        await wait_for_work(machine, intermediate, note)
+        is_copied = await is_fresh_copy(machine, intermediate, machine, old.paths)
         if not is_copied:
-            await _remove_copy(machine, half)
+            await _remove_copy(machine, intermediate)
         for database in move.databases:
             await let_follow(old, database, note, generated=new.paths.version >= GENERATED_SINCE)
             await psql(machine, old.port, sql.OURS + sql.forget_copies(), database=database)
         await forget_slots(old, move.databases)
         if not is_copied:
-            await base_backup(machine, half, PG_SOCKETS, old.port, user="postgres", note=note)
-        await _configure_copy(machine, old, half)
-    with progress.step("pg_createsubscriber", home):
-        command = createsubscriber_command(old, half, new.name, move.databases)
+            await base_backup(machine, intermediate, PG_SOCKETS, old.port, user="postgres", note=note)
+        await _configure_copy(machine, old, intermediate)
+    with progress.step("pg_createsubscriber", primary_node):
+        command = createsubscriber_command(old, intermediate, new.name, move.databases)
         await run_long(machine, command, user="postgres", what="pg_createsubscriber")
-    with progress.step("pg_upgrade", home) as note:
+    with progress.step("pg_upgrade", primary_node) as note:
         await pg_upgrade.make_work_folder(machine, new.paths)
-        await servers.make_empty(deployment, new.instance, home)
-        await pg_upgrade.link(machine, half, new.paths, note)
-        await servers.start_servers(deployment, new.instance, home, (home,))
-        await _remove_copy(machine, half)
+        await servers.make_empty(deployment, new.instance, primary_node)
+        await pg_upgrade.link(machine, intermediate, new.paths, note)
+        await servers.start_servers(deployment, new.instance, primary_node, (primary_node,))
+        await _remove_copy(machine, intermediate)
         await storage.remove(machine, pg_upgrade.work_folder(new.paths))
-    with progress.step("follow", home):
+    with progress.step("follow", primary_node):
         await psql(machine, new.port, hand_over.let_jobs_rest(move.databases) + let_follow_others(move.databases))
         for database in move.databases:
             await silence(new, database)

@@ -11,10 +11,9 @@ from tuchanka.topology.types import Cluster
 
 
 def reconfigurer_of(cluster: Cluster) -> Reconfigurer:
-    """Return what lets the cluster's stack take over other servers and VIPs.
+    """Return the part of the cluster's stack (Pacemaker or Patroni) that adopts a new major version or other VIPs.
 
-    Raises:
-        DeploymentError: it can't.
+    Raises ``DeploymentError`` if the stack has none.
     """
     return require_part(stack_of(cluster).reconfigurer, cluster)
 
@@ -22,6 +21,6 @@ def reconfigurer_of(cluster: Cluster) -> Reconfigurer:
 async def set_maintenance(
     deployment: Deployment, cluster: Cluster, mode: Literal["on", "off"], note: Note
 ) -> ClusterState:
-    """Begin or end the maintenance, as a part of another step."""
+    """Turn a cluster's maintenance mode on or off, and return its state then; ``note`` gets progress messages."""
     work = await stack_of(cluster).set_maintenance(deployment, cluster, mode)
     return await work(note)

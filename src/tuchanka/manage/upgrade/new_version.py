@@ -34,16 +34,14 @@ from tuchanka.topology.types import Cluster, Topology
 
 
 async def adopt(deployment: Deployment, cluster: Cluster, upgraded: Instance, note: Note) -> None:
-    """Make the stack and every file of the nodes know ``upgraded``, and wait until the cluster is healthy with it.
+    """Switch the cluster manager and the nodes' files to the ``upgraded`` version, and wait for a healthy cluster.
 
-    Each node of the instance has a data directory of the new version; the new servers run on the old one's port, or
-    all are stopped. None that runs is stopped or restarted. The old version's folders are left where they are. The
-    topology that the lab keeps is the caller's business (``deployment.folder``).
+    Each of the instance's nodes must have the new data directory, and the new servers must all be stopped or run on
+    the instance's port; none is restarted. The old version's directories stay, and the caller stores the new
+    topology.
 
-    Safe to repeat; killed, it may leave the cluster in maintenance.
-
-    Raises:
-        DeadlineExceeded: the cluster wasn't healthy in time; the message says why not.
+    Safe to repeat; a kill may leave the cluster in maintenance mode. Raises ``DeadlineExceeded`` with the reason if
+    the cluster isn't healthy in time.
     """
     await set_maintenance(deployment, cluster, "on", note)
     note("files")
@@ -127,7 +125,10 @@ select pg_drop_replication_slot(slot_name) from pg_replication_slots
 
 
 async def make_servers(deployment: Deployment, new: Instance, primary: str) -> None:
-    """Make empty servers of the version on every node, whatever an earlier call has left; ``primary`` is a node."""
+    """Create and start an empty primary of the ``new`` major version on the node ``primary``, with its standbys.
+
+    Any data that an earlier call has left for that version is deleted.
+    """
     machine = deployment.machine(primary)
     await make_empty(deployment, new, primary)
     await start_servers(deployment, new, primary, (primary,))
@@ -199,6 +200,7 @@ async def drop_copy_slots(deployment: Deployment, left: Instance) -> None:
 
 
 async def _clear(machine: Node, new: Instance) -> None:
+    """Stop the ``new`` major version's server and background work on a machine, and delete its data and WAL."""
     await stop_work(machine, new.paths)
     await pg_ctl.stop(machine, new.paths, check=False)
     await storage.remove(machine, *new.paths.storage, new.paths.copying)

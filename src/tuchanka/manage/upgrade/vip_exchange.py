@@ -126,8 +126,8 @@ class VipExchange:
         return self.topology.cluster_with_instance(name).instance(name)
 
     async def prepare(self, deployment: Deployment, old: Side, new: Side) -> None:
-        """Let the standbys of both sides follow their primaries by the nodes' own addresses."""
-        with_vips(deployment.folder.read_topology(), self.found)  # or it isn't begun
+        """Before two instances swap VIPs, point their standbys at the primaries' node addresses instead."""
+        with_vips(deployment.folder.read_topology(), self.found)  # fails early if the file can't be rewritten
         await together(*(self._lean(side, node) for side in (old, new) for node in side.others))
 
     async def _lean(self, side: Side, node: Node) -> None:
@@ -141,7 +141,7 @@ class VipExchange:
         await wait_until(streams, deadline_s=STREAM_S, interval_s=0.1, what=f"the replication to {node.name}")
 
     async def take_back(self, deployment: Deployment) -> None:
-        """Let the standbys follow their primaries by the VIPs."""
+        """Undo ``prepare``: reset primary_conninfo on both instances' nodes, so standbys use the VIPs again."""
         instances = [self._instance(name) for name in (self.move.serving, self.move.following)]
         nodes = [(deployment.machine(name), instance.port) for instance in instances for name in instance.nodes]
         await together(*(psql(node, port, LEAN_NO_MORE) for node, port in nodes))
@@ -151,10 +151,10 @@ class VipExchange:
         return (await side_of(deployment, self.move.following)).machine.name
 
     async def swap(self, deployment: Deployment, home: str) -> None:
-        """Exchange the two instances' VIPs: start each on its counterpart's node, then stop it on its old node.
+        """Exchange two instances' VIPs: start each on its counterpart's node, then stop it on its old node.
 
-        For a moment both have it. That is safe, for neither lets clients in; and those who still ask the old node
-        are sent away at once.
+        For a moment both nodes have it. That is safe, because neither admits clients, and those who still ask the old
+        node are refused at once. ``home`` is unused; an upgrade's ``swap`` needs it.
         """
         states = [await stack_of(cluster).observe(deployment, cluster) for cluster in self.clusters]
         holders = {vip.name: vip.nodes for state in states for vip in state.vips}
@@ -193,5 +193,6 @@ class VipExchange:
 
 
 async def _set_vip(deployment: Deployment, node: Node, action: Literal["start", "stop"], address: str) -> None:
+    """Start or stop a VIP ``address`` on a node by the stack's own means, with the client subnet's prefix length."""
     stack = reconfigurer_of(deployment.topology.cluster_of(node.name))
     await stack.set_vip(node, action, address, find_client_subnet(deployment.topology, node.name).prefixlen)
