@@ -107,7 +107,11 @@ async def _put_private(machine: Node, directory: str, texts: Mapping[str, str]) 
 async def lend_archive(
     deployment: Deployment, node: Node, host: Node, copy: StagingCopy, access: Access
 ) -> AsyncIterator[str]:
-    """Give the path of a pgbackrest.conf on the host, with which it can read the archive until the block ends."""
+    """Let the staging ``host`` read the instance's archive during the block; yield its pgbackrest.conf's path.
+
+    It uses a read-only S3 key, or a temporary pgBackRest server on the repository host or else on ``node``. The
+    secrets are deleted at the end.
+    """
     archive, directory = archive_of(deployment.topology).repositories[access.repository], copy.secrets
     passphrase = password_in(Path(str(archive.passphrase_file)))
     hide([passphrase])
@@ -133,7 +137,10 @@ async def lend_archive(
 def _describe_store(
     deployment: Deployment, node: Node, repository: Repository, key_file: Path, directory: str
 ) -> tuple[list[str], dict[str, str]]:
-    """Return a client's options and files for S3."""
+    """Return the pgbackrest.conf lines, and file name → text, with which a staging host reads an S3 repository.
+
+    The lines are those of ``node``, with the keys from ``key_file``. ``directory`` is where the files will be.
+    """
     of_node, (key, secret) = (
         pgbackrest_conf(deployment.topology, node.name, repository).splitlines(),
         keys_in(key_file),
@@ -146,6 +153,7 @@ def _describe_store(
 
 
 def _list_tls_options(prefix: str, directory: str) -> list[str]:
+    """Return pgBackRest's ``PREFIX-ca-file``, ``-cert-file`` and ``-key-file`` lines for PEM files in a directory."""
     return [f"{prefix}-{name}-file={directory}/{name}.pem" for name in ("ca", "cert", "key")]
 
 
@@ -153,7 +161,10 @@ def _list_tls_options(prefix: str, directory: str) -> list[str]:
 async def _serve(
     deployment: Deployment, server: Node, copy: StagingCopy, access: Access, client_directory: str
 ) -> AsyncIterator[tuple[list[str], dict[str, str]]]:
-    """Run the read-only server, and give its client's options and files."""
+    """Run a temporary read-only pgBackRest TLS server on ``server`` during the block, for a staging host.
+
+    Yields that client's pgbackrest.conf lines, and file name → text of its certificates for ``client_directory``.
+    """
     port = access.port
     unit, stanza = f"tuchanka-archive-reader-{port}", copy.instance.name
     address = str(deployment.topology.machine(server.name).address)

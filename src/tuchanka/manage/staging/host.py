@@ -66,7 +66,7 @@ async def lock_copy(host: Server, copy: StagingCopy) -> None:
 
 
 async def read_facts(host: Node, copy: StagingCopy) -> dict[str, str]:
-    """Return what decides whether the host can have the copy."""
+    """Return name → output of the commands that show whether a host can take a staging copy; "" if there is none."""
     sections = {
         "deployed": f"ls {RECORD} {STATE}",
         "entries": f"ls -A -I lost+found {copy.directory}",
@@ -93,7 +93,10 @@ async def check_host(node: Node, copy: StagingCopy, facts: Mapping[str, str]) ->
 
 
 async def measure_space(host: Node, copy: StagingCopy, serving: str) -> tuple[int, int]:
-    """Return the bytes that are free for a new copy, and those of the ``serving`` generation."""
+    """Return the bytes available for a new staging copy, and the size of the ``serving`` subdirectory, if any.
+
+    The unused one of the two alternating subdirectories counts as available.
+    """
     shown = await run_long(
         host, ["sh", "-c", SPACE, copy.directory, *GENERATIONS], what="the check of the disk space"
     )
@@ -103,7 +106,7 @@ async def measure_space(host: Node, copy: StagingCopy, serving: str) -> tuple[in
 
 
 async def prepare_host(deployment: Deployment, host: Node, copy: StagingCopy) -> None:
-    """Install what the copy needs, and claim its directory."""
+    """Install a staging copy's packages and extensions on its host, and create and mark its directory."""
     system = system_of(deployment.topology)
     known, instance = system.packages, replace(copy.instance, postgresql=copy.version or copy.instance.postgresql)
     names = (known.server, *known.node_tools, *known.everywhere, *known.prerequisites.values())
@@ -121,7 +124,10 @@ async def prepare_host(deployment: Deployment, host: Node, copy: StagingCopy) ->
 
 
 async def switch_to(host: Node, copy: StagingCopy, generation: str) -> None:
-    """Let a recovered generation serve. The host completes this even if the caller is killed."""
+    """Restart a staging copy's unit on the data of ``generation``, one of its two alternating directories.
+
+    The host completes this even if the caller is killed.
+    """
     await host.put({f"{copy.unit_file}.new": File(render_unit(copy, copy.locate(generation)))})
     work = run_to_its_end(
         host, "restart", with_variables(SWITCH, unit=copy.name, file=copy.unit_file), [], UNLIMITED_S
@@ -130,17 +136,21 @@ async def switch_to(host: Node, copy: StagingCopy, generation: str) -> None:
 
 
 async def remove_unit(host: Node, copy: StagingCopy) -> None:
-    """Stop the copy for good."""
+    """Stop and disable a staging copy's systemd unit, and delete the unit's file; the data stays."""
     argv = ["sh", "-ec", REMOVE_UNIT, copy.name, copy.unit_file]
     await wait_for_servers(host, argv, _list_data(copy), what=f"the stop of {copy.name}")
 
 
 async def delete_generation(host: Node, copy: StagingCopy, generation: str) -> None:
-    """Delete a generation that does not serve, after ending what an interrupted refresh has left running."""
+    """Delete one of a staging copy's two alternating directories, which must not be serving.
+
+    First stops whatever an interrupted refresh has left running in it.
+    """
     await stop_work(host, copy.locate(generation))
     await pg_ctl.stop(host, copy.locate(generation), check=False)
     await storage.remove(host, f"{copy.directory}/{generation}")
 
 
 def _list_data(copy: StagingCopy) -> list[str]:
+    """Return the two data directories of a staging copy, between which its refreshes alternate."""
     return [copy.locate(generation).data for generation in GENERATIONS]

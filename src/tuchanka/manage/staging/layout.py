@@ -71,17 +71,17 @@ class StagingCopy:
 
     @property
     def source(self) -> str:
-        """The target of the ``marker``."""
+        """The text "DEPLOYMENT/INSTANCE", which names what this staging copy is a copy of."""
         return f"{self.deployment}/{self.instance.name}"
 
     @property
     def marker(self) -> str:
-        """The link without which nothing in the directory is ever deleted."""
+        """The path of the symlink that marks the directory as a staging copy's; nothing is deleted without it."""
         return f"{self.directory}/staging-copy-of"
 
     @property
     def script(self) -> str:
-        """The user's SQL, which runs in each new copy before that serves."""
+        """The path of the user's SQL script, which runs in each refreshed staging copy before clients may connect."""
         return f"{self.directory}/staging.sql"
 
     @property
@@ -91,7 +91,7 @@ class StagingCopy:
 
     @property
     def unit_file(self) -> str:
-        """The path of its unit."""
+        """The path of the staging copy's systemd unit."""
         return f"{UNITS}/{self.name}.service"
 
     @property
@@ -100,15 +100,15 @@ class StagingCopy:
         return f"{SECRETS}/{self.name}"
 
     def locate(self, generation: str) -> InstancePaths:
-        """Return the directories of a generation."""
-        found = {name: f"{self.directory}/{generation}/{name}" for name in ("data", "config")}
-        return InstancePaths(self.version or self.instance.postgresql, f"{self.name}.{generation}", found=found)
+        """Return the paths of ``generation``, one of the two subdirectories between which refreshes alternate."""
+        directories = {name: f"{self.directory}/{generation}/{name}" for name in ("data", "config")}
+        return InstancePaths(self.version or self.instance.postgresql, f"{self.name}.{generation}", found=directories)
 
 
 def describe_copy(
     deployment: str, instance: Instance, host: str, port: int | None, directory: str, networks: tuple[str, ...]
 ) -> StagingCopy:
-    """Return the copy that the user's options describe, or raise ``InputError``."""
+    """Return the staging copy that the user's options describe; raise ``InputError`` if an option is invalid."""
     if not re.fullmatch(r"\w[\w.@:-]*", host, re.ASCII):
         raise InputError(f"{host!r} is not an SSH host", hint="pass the name by which ssh reaches the server")
     directory = directory or f"{PATHS.home}/staging/{deployment}-{instance.name}"
@@ -123,7 +123,9 @@ def describe_copy(
 
 
 def find_serving_generation(copy: StagingCopy, facts: Mapping[str, str]) -> str:
-    """Return the generation of the existing copy, if any; ``facts`` are those of ``host.read_facts``.
+    """Return which of a staging copy's two alternating directories its unit runs, or "" if it has no unit.
+
+    ``facts`` are the host's command outputs from ``host.read_facts``.
 
     Raises:
         DeploymentError: the host, the directory or the unit is not this copy's.
@@ -175,7 +177,10 @@ def select_recovery_settings(text: str) -> str:
 
 
 def render_conf(copy: StagingCopy, paths: InstancePaths, production: str, port: int, *, serves: bool) -> str:
-    """Return postgresql.conf for the replay, or for the copy that ``serves``."""
+    """Return a staging copy's postgresql.conf, derived from the text of ``production``'s.
+
+    It is for serving clients if ``serves`` is set, and otherwise for the WAL replay before that.
+    """
     defaults = {
         "listen_addresses": "*",
         "ssl": "on",

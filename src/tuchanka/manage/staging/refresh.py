@@ -54,7 +54,10 @@ class Refresh:
 async def plan_refresh(
     deployment: Deployment, copy: StagingCopy, target: Target, access: Access, progress: Progress, *, dry_run: bool
 ) -> Refresh:
-    """Lock the copy, and refuse what the host or the archive can't provide; the host is not changed."""
+    """Lock a staging copy, check its host and the archive, and return the plan for recovering it to ``target``.
+
+    The host is not changed. A ``dry_run`` does not test the S3 key, and may leave the recovery point unresolved.
+    """
     host, instance = server_of(deployment.topology, copy.host), copy.instance
     with progress.step("check", copy.host):
         await hosts.lock_copy(host, copy)
@@ -123,6 +126,7 @@ async def refresh_copy(deployment: Deployment, planned: Refresh, progress: Progr
 
 
 async def _require_backups(reader: Runner, planned: Refresh) -> None:
+    """Raise ``DeploymentError`` unless pgBackRest on the staging host ``reader`` can list the instance's backups."""
     try:
         why = "" if (await info(reader, planned.copy.instance.name)).exists else "it finds no backup"
     except Unavailable as error:
@@ -180,6 +184,7 @@ async def _recover(
 
 
 async def _write(host: Node, texts: dict[str, str]) -> None:
+    """Write path → text on the host, as files that only postgres can read."""
     await host.put({path: File(text, mode=0o600, owner="postgres", group="postgres") for path, text in texts.items()})
 
 
@@ -192,7 +197,7 @@ async def has_copy(deployment: Deployment, copy: StagingCopy) -> bool:
 
 
 async def remove_copy(deployment: Deployment, copy: StagingCopy, progress: Progress) -> None:
-    """Delete the unit and the data of a copy that ``has_copy`` has found; its certificate and staging.* stay."""
+    """Delete a staging copy's unit, data and secrets; keep its certificate, staging.conf and staging.sql."""
     host = server_of(deployment.topology, copy.host)
     with progress.step("remove", copy.host):
         await hosts.remove_unit(host, copy)
