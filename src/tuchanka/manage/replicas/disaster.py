@@ -88,14 +88,18 @@ async def refuse_primaries(servers: Servers, name: str) -> tuple[list[Node], lis
             what = f"the detached replica {rival.name} has already taken the cluster's place"
             raise DeploymentError(what, where=name, hint=f"use {rival.name}", code="superseded")
     for instance in cluster.instances:
-        kept = describe_copy(servers.topology, instance, name)
-        await together(*(rule_out_primary(node, kept, node.name) for node in nodes if node.name in kept.others))
-        await together(*(rule_out_primary(replica, kept, node) for node in kept.others))
+        server = describe_copy(servers.topology, instance, name)
+        await together(*(rule_out_primary(node, server, node.name) for node in nodes if node.name in server.others))
+        await together(*(rule_out_primary(replica, server, node) for node in server.others))
     return nodes, [other.name for other in others if other not in rivals]
 
 
 async def check_disaster(servers: Servers, name: str, note: Note, *, force: bool) -> list[str]:
-    """Refuse while there is any sign of a primary, and return what the detach loses, or may lose."""
+    """Check the promotion of the replica ``name`` after a disaster; return a line for each certain or possible loss.
+
+    Raises while there is any sign of a running primary. Waits for the replica's last WAL replay; ``force`` accepts
+    that it lacks archived commits.
+    """
     topology, replica = servers.topology, servers.machine(name)
     nodes, silent = await refuse_primaries(servers, name)
     losses = [f"{node.name} answers, and may have later commits than {name}" for node in nodes]
@@ -103,11 +107,11 @@ async def check_disaster(servers: Servers, name: str, note: Note, *, force: bool
     if not topology.find_replica(name)[1].promotable:
         losses.append(f"{name}: {UNGUARDED}; keep them off")
     for instance in topology.find_replica(name)[0].instances:
-        kept = describe_copy(topology, instance, name)
+        server = describe_copy(topology, instance, name)
         if topology.archive and instance.archive:
-            doubt = await drain_archive(replica, kept, topology.archive.timeout_s, note, force=force)
-            losses += [f"{kept.name}: {doubt}"] if doubt else []
-        losses.append(describe_loss(kept.name, await _replay_received_wal(replica, kept, note)))
+            doubt = await drain_archive(replica, server, topology.archive.timeout_s, note, force=force)
+            losses += [f"{server.name}: {doubt}"] if doubt else []
+        losses.append(describe_loss(server.name, await _replay_received_wal(replica, server, note)))
     return losses
 
 

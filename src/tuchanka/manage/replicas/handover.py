@@ -35,7 +35,7 @@ RELOAD = "select pg_reload_conf();\n"
 
 
 async def wait_for_replay(replica: Runner, kept: KeptInstance, position: int, seconds: float) -> None:
-    """Wait until a copy has replayed up to an LSN, or has made no progress for so many seconds."""
+    """Wait until a replica's server ``kept`` has replayed to the LSN ``position``; fail after ``seconds`` idle."""
     left = position
 
     async def has_replayed() -> bool:
@@ -49,7 +49,10 @@ async def wait_for_replay(replica: Runner, kept: KeptInstance, position: int, se
 
 
 async def is_stopping(servers: Servers, name: str) -> bool:
-    """Say whether an interrupted detach has marked every node as superseded by this replica; all must answer."""
+    """Say whether an interrupted ``detach``, the promotion of the replica ``name``, has marked all nodes superseded.
+
+    Every node must answer. Raises ``DeploymentError`` if a node's marker file names another replica.
+    """
     nodes = servers.nodes(servers.topology.find_replica(name)[0])
     marks = {*await together(*(read_mark(node, files.SUPERSEDED) for node in nodes))}
     for other in marks - {"", name}:
@@ -59,7 +62,7 @@ async def is_stopping(servers: Servers, name: str) -> bool:
 
 
 async def check_planned(servers: Servers, name: str) -> list[str]:
-    """Refuse a replica that does not stream, and return what the detach loses."""
+    """Check a planned promotion of the replica ``name``: raise unless it streams; return a warning per lost slot."""
     cluster, losses = servers.topology.find_replica(name)[0], list[str]()
     for instance in () if await is_stopping(servers, name) else cluster.instances:
         primary = servers.machine(await find_primary_node(servers, cluster, instance))
@@ -72,7 +75,10 @@ async def check_planned(servers: Servers, name: str) -> list[str]:
 
 
 def describe_detach(servers: Servers, replica: Servers, name: str, progress: Progress) -> Procedure:
-    """Return the procedure of a planned detach; ``replica`` is what ``open_replica`` has returned."""
+    """Return the resumable tasks by which the replica ``name`` replaces its cluster: catch up, stop it, promote.
+
+    ``replica`` is the deployment as that replica knows it, from ``open_replica``.
+    """
 
     async def promote() -> None:
         await commit_detach(servers, name, calls_nodes=False)
@@ -101,7 +107,7 @@ async def _catch_up(servers: Servers, name: str, progress: Progress) -> None:
 
 
 async def _stop(servers: Servers, name: str, progress: Progress) -> None:
-    """Stop the cluster for good, and return when the replica has replayed all of its WAL."""
+    """Mark the nodes as superseded by the replica ``name``, stop the cluster, and wait until that has all its WAL."""
     cluster = servers.topology.find_replica(name)[0]
     await write_mark(servers.machine(name), files.DETACHING, "planned")
     await together(*(write_mark(node, files.SUPERSEDED, name) for node in servers.nodes(cluster)))

@@ -53,9 +53,10 @@ PROMOTE = 'until "$0" status -s -D "$1" > /dev/null; do sleep 0.2; done; data=$1
 
 
 async def open_replica(topology: Topology, name: str, *, force: bool = False) -> Servers | None:
-    """Return the servers with what the replica knows of its deployment, or ``None`` if its detach is complete.
+    """Return the deployment as the replica ``name`` has it installed, for its promotion; None if that is complete.
 
-    No node is asked, since none may be left. With ``force``, the replica need not be promotable.
+    No node is asked, since none may be left. Raises ``DeploymentError`` unless it is a streaming replica of these
+    nodes, and promotable; ``force`` waives the latter.
     """
     cluster, machine = topology.find_replica(name)[0], Servers(topology).machine(name)
     text = await read_mark(machine, UNFINISHED)
@@ -63,9 +64,13 @@ async def open_replica(topology: Topology, name: str, *, force: bool = False) ->
         return None
     text = text or await read_mark(machine, files.SETTINGS)
     settings = files.parse_replica_settings(text) if text else None
-    copies = {kept.name: kept for kept in settings.instances} if settings and not settings.delay_s else {}
-    followed = {(kept.name, address) for kept in copies.values() for address in kept.others.values()}
-    if not all(any((own.name, str(node.address)) in followed for node in cluster.nodes) for own in cluster.instances):
+    copies = (
+        {installed.name: installed for installed in settings.instances} if settings and not settings.delay_s else {}
+    )
+    followed = {(installed.name, address) for installed in copies.values() for address in installed.others.values()}
+    if not all(
+        any((member.name, str(node.address)) in followed for node in cluster.nodes) for member in cluster.instances
+    ):
         what, hint = "is not installed as a streaming replica of these nodes", "use the topology that it has last got"
         raise DeploymentError(what, where=name, hint=hint, code="topology-differs")
     is_promotable = bool(settings and settings.is_promotable)
@@ -77,24 +82,30 @@ async def open_replica(topology: Topology, name: str, *, force: bool = False) ->
         raise DeploymentError(what, where=name, hint=hint, code="topology-differs")
 
     def locate(instance: Instance) -> Instance:
-        kept = copies[instance.name]
+        installed = copies[instance.name]
         return replace(
             instance,
-            postgresql=kept.postgresql,
-            port=kept.port,
-            role_prefix=kept.paths.role_prefix,
-            data_directory=kept.directories.get("data"),
-            wal_directory=kept.directories.get("wal"),
+            postgresql=installed.postgresql,
+            port=installed.port,
+            role_prefix=installed.paths.role_prefix,
+            data_directory=installed.directories.get("data"),
+            wal_directory=installed.directories.get("wal"),
         )
 
-    replicas = (replace(own, promotable=is_promotable) if own.name == name else own for own in cluster.replicas)
+    replicas = (
+        replace(member, promotable=is_promotable) if member.name == name else member for member in cluster.replicas
+    )
     cluster = replace(cluster, instances=tuple(map(locate, cluster.instances)), replicas=tuple(replicas))
     family = (await read_release(machine)).family or topology.family
     return Servers(replace(topology, clusters=(cluster,), family=family))
 
 
 async def commit_detach(servers: Servers, name: str, *, calls_nodes: bool) -> None:
-    """Pass the point after which the old cluster must never start; the replica ``calls_nodes`` that lack the mark."""
+    """Write the marker files that make the replica ``name`` the cluster's successor, irreversibly.
+
+    With ``calls_nodes``, also install a unit that keeps logging in to the old nodes, which stops their cluster if
+    they return.
+    """
     machine, instances = servers.machine(name), servers.topology.find_replica(name)[0].instances
     await write_mark(machine, files.DETACHING, "promoted")
     await write_mark(machine, UNFINISHED, await read_mark(machine, files.SETTINGS))
@@ -107,7 +118,10 @@ async def commit_detach(servers: Servers, name: str, *, calls_nodes: bool) -> No
 
 
 def render_calls(topology: Topology, instances: tuple[Instance, ...]) -> str:
-    """Return the arguments of herald.sh. Pure."""
+    """Return the arguments of herald.sh: the path of psql, and a conninfo for each server of the old cluster. Pure.
+
+    That script logs in to the old nodes from a promoted replica, which makes them stop their cluster.
+    """
     servers = (
         f'"host={topology.machine(node).address} port={instance.port} user={instance.paths.replicator} '
         f"dbname=postgres passfile={DETACHED}/pgpass application_name={files.HERALD} connect_timeout=5 "
@@ -135,10 +149,13 @@ async def finish_detach(servers: Servers, name: str, progress: Progress) -> None
 
 
 async def _promote(topology: Topology, machine: Node, instance: Instance) -> None:
-    paths, kept = instance.paths, describe_copy(topology, instance, machine.name)
+    """Stop a replica machine's supervisor units; if the instance is still a standby there, promote and stop it."""
+    paths, server = instance.paths, describe_copy(topology, instance, machine.name)
     await machine.run(["systemctl", "stop", files.KEEPER.format("*")])
     if await has_data_file(machine, paths, "standby.signal"):
-        await start_server(machine, kept)
+        await start_server(machine, server)
         promote = ["sh", "-c", PROMOTE, f"{paths.programs}/pg_ctl", paths.data, *WAIT]
-        await wait_for_servers(machine, promote, [paths.data], what=f"the promotion of {kept.name}", user="postgres")
-        await stop_server(machine, kept)
+        await wait_for_servers(
+            machine, promote, [paths.data], what=f"the promotion of {server.name}", user="postgres"
+        )
+        await stop_server(machine, server)
