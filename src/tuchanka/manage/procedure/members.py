@@ -22,7 +22,10 @@ FOLLOW_S = 30.0
 
 
 async def verify_members(deployment: Deployment, clusters: Iterable[str], progress: Progress) -> None:
-    """Check these clusters after a change, and queue warnings of undone work; a trial has its own checks instead."""
+    """Check the clusters' nodes, services and replicas after a change; each problem becomes a final warning.
+
+    Does nothing unless the command collects such warnings (``collect_owed``); a fault trial has its own checks.
+    """
     for cluster in () if OWED.get() is None else map(deployment.topology.cluster, clusters):
         with progress.step("verify", cluster.name) as note:
             results, failures = await apart(
@@ -37,13 +40,15 @@ async def verify_members(deployment: Deployment, clusters: Iterable[str], progre
 
 
 async def _verify_nodes(deployment: Deployment, cluster: Cluster) -> list[str]:
+    """Observe a cluster, and return the text of each health problem; empty if it is healthy."""
     state = await stack_of(cluster).observe(deployment, cluster)
     return [problem.text for problem in list_problems(state, cluster)]
 
 
 async def _verify_services(deployment: Deployment, cluster: Cluster) -> list[str]:
-    found = await service_health.problems(deployment, service_health.around(deployment, cluster))
-    return [line for lines in found.values() for line in lines]
+    """Return a line for each problem of the optional services that a cluster uses, such as proxies and backups."""
+    by_machine = await service_health.problems(deployment, service_health.around(deployment, cluster))
+    return [line for lines in by_machine.values() for line in lines]
 
 
 async def _verify_replica(deployment: Deployment, cluster: Cluster, name: str) -> list[str]:
@@ -62,13 +67,13 @@ async def _verify_replica(deployment: Deployment, cluster: Cluster, name: str) -
         reports, wrong, need_restart = await read_reports(deployment, name), list[str](), list[str]()
         for report in reports:
             copy = describe_copy(topology, cluster.instance(report.instance), name)
-            seen, is_following = await observe_server(machine, copy), report.state == "following"
-            if not (is_following and (seen.streams or settings.delay_s)):
+            server, is_following = await observe_server(machine, copy), report.state == "following"
+            if not (is_following and (server.streams or settings.delay_s)):
                 why = "it does not stream" if is_following else report.reason
                 wrong.append(f"{copy.name} on {name} does not follow ({why}): run 'tuchanka restore {name}'")
-            elif is_outdated(seen, control := await read_control_file(machine, copy)):
+            elif is_outdated(server, control := await read_control_file(machine, copy)):
                 wrong.append(f"{copy.name} on {name} has not restarted with its settings: run 'tuchanka replicas'")
-            elif higher := _list_higher_limits(seen, control, settings):
+            elif higher := _list_higher_limits(server, control, settings):
                 restart = f"run 'systemctl restart {files.SERVER.format(copy.name)}' there"
                 need_restart.append(f"{copy.name} on {name} keeps its higher {', '.join(higher)}: {restart}")
         lines[:] = [*wrong, *need_restart]
@@ -80,6 +85,10 @@ async def _verify_replica(deployment: Deployment, cluster: Cluster, name: str) -
 
 
 def _list_higher_limits(seen: ReplicaSeen, control: str, settings: files.ReplicaSettings) -> list[str]:
-    """Return the limits, such as max_connections, that only the primary has lowered; no replica restarts for that."""
+    """Return the limits, such as max_connections, that a running replica has higher than it now needs.
+
+    ``seen`` is its running state, and ``control`` its pg_controldata output, with the primary's values. A replica
+    does not restart by itself to lower them.
+    """
     least = least_settings(control).items()
     return [key for key, value in least if seen.limits.get(key, 0) > max(value, settings.limits.get(key, 0))]

@@ -34,7 +34,7 @@ def abandon_changes(folder: Path) -> list[OpenChange]:
 
 
 async def end_change(deployment: Deployment, entry: AnyEntry) -> None:
-    """End a change that was taken back outside its procedure, and tell the nodes."""
+    """Close the journal ``entry`` of an operation that needs no resuming any more, and update the nodes' copies."""
     end_entry(deployment.path, entry)
     await NodeCopies(deployment).send_last()
 
@@ -50,7 +50,7 @@ async def end_stopping_changes(deployment: Deployment, clusters: Iterable[str]) 
 
 
 def _format_copy(folder: Path) -> str:
-    """Return the text of the nodes' copy of the journal, which has only the reports; "" removes that file."""
+    """Return the text of the nodes' file that lists the journal's unfinished operations; "" removes that file."""
     journal = read_journal(folder)
     return format_changes(journal.serial, journal.reports) if journal.serial else ""
 
@@ -62,6 +62,10 @@ class NodeCopies:
     """
 
     def __init__(self, deployment: Deployment, urgent_clusters: Collection[str] = ()) -> None:
+        """Prepare to copy the journal of unfinished operations to the nodes, tracking which of them answer.
+
+        ``send_urgently`` waits only for the first answer from a node of the ``urgent_clusters``.
+        """
         self._deployment = deployment
         clusters = map(deployment.topology.cluster, urgent_clusters)
         self._urgent_nodes = {node.name for cluster in clusters for node in cluster.nodes}
@@ -79,7 +83,7 @@ class NodeCopies:
         return [name for name in nodes if stage in self._deployment.stages(name)]
 
     async def send(self, event: str = "") -> None:
-        """Write the journal's reports, and ``event`` for the event log, to each node that has not gone silent."""
+        """Copy the journal's unfinished operations to each node that still answers, and log ``event`` there."""
         await together(*(self._send_to(name, event) for name in self._list_nodes() if name not in self._silent))
 
     async def send_urgently(self) -> None:
@@ -101,9 +105,10 @@ class NodeCopies:
             await asyncio.wait(self._background)
 
     async def send_last(self, event: str = "") -> None:
-        """Write the final reports to the nodes; delete the copies if no change is open and no node is silent.
+        """Send the nodes the final list of unfinished operations, and log ``event`` there.
 
-        An empty copy has to overrule a silent node's older copy.
+        If the list is empty and every node has answered, the nodes' files are deleted. Otherwise an empty list has to
+        stay, to overrule an unreachable node's older copy.
         """
         await self.send(event)
         if not (self._silent or read_journal(self._deployment.path).reports):

@@ -47,12 +47,12 @@ class Task:
 
 
 async def _release_nothing() -> bool:
-    """Return false: the default ``release`` of a procedure, which leaves a failed change open."""
+    """Undo nothing after a failure, and return false, so the operation stays unfinished; the default ``release``."""
     return False
 
 
 async def hold_nothing() -> bool:
-    """Return true: the ``release`` of a procedure with nothing to undo, so that a failure leaves no open change."""
+    """Return true, "all is cleaned up": the failure handler (``release``) of a procedure that has nothing to undo."""
     return True
 
 
@@ -108,7 +108,10 @@ async def take_tasks(procedure: Procedure, announce: Callable[[Task], Awaitable[
 
 
 def _can_record_urgently(deployment: Deployment) -> bool:
-    """Say whether the deployment has a journal that the next command finds, whichever machines answer then."""
+    """Say whether an emergency operation may be journalled: in a lab, or with the lock on a majority of the nodes.
+
+    Only then does the next command find the record, whichever machines answer. Adopted clusters never qualify.
+    """
     if not isinstance(deployment, Servers):
         return True
     return not deployment.topology.adopted and deployment.hold is not None and deployment.hold.has_majority_of_nodes
@@ -118,6 +121,7 @@ class _Run:
     """One command's run of a procedure. ``change`` is its report, and ``earlier`` that of a lost command."""
 
     def __init__(self, deployment: Deployment, procedure: Procedure) -> None:
+        """Prepare the journal's record of this run, with its user and start time, and read an interrupted run's."""
         self.folder, self.procedure = deployment.path, procedure
         self.copies = NodeCopies(deployment, procedure.clusters if procedure.is_urgent else ())
         self.earlier = read_entry(self.folder, procedure.entry).report
@@ -161,7 +165,10 @@ class _Run:
         self._record_rest()
 
     async def _record_task(self, task: Task) -> None:
-        """Record in the journal and on the nodes that a task begins."""
+        """Record in the journal and on the nodes that a task begins, with the commands that resume or undo it.
+
+        Its ``holds`` are what an interruption would leave in place, such as maintenance mode.
+        """
         before = self.change
         self.change = replace(
             before,
@@ -191,7 +198,7 @@ class _Run:
         return left
 
     def _record_rest(self) -> OpenChange | None:
-        """End the change, or record and return the part of it that is left for a later command."""
+        """Close the operation's journal entry and return None, or record and return what a later command must do."""
         change, rest = self.change, self.procedure.find_rest()
         rest = rest and replace(rest, user=change.user, began=change.began, error=change.error)
         if rest:
@@ -201,4 +208,5 @@ class _Run:
         return rest
 
     def _write_report(self, report: OpenChange | None) -> None:
+        """Store this operation's progress ``report`` in its journal entry; None clears the report."""
         write_entry(self.folder, replace(read_entry(self.folder, self.procedure.entry), report=report))
