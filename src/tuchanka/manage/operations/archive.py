@@ -60,14 +60,18 @@ async def read_status(
 async def _read_repository(
     deployment: Deployment, instance: Instance, machine: Runner, *, whole: bool
 ) -> ArchiveStatus:
+    """Return an instance's archiving status, path and space estimate in the repository that ``machine`` is set to.
+
+    With ``whole``, look for WAL gaps since the first backup.
+    """
     status = await archive_status(machine, machine.name, instance.name, instance.port, whole=whole)
     status = replace(status, path=ownership.locate_own_archive(deployment, instance.name, get_repository(machine)))
     if status.problem:
         return status
     try:
-        found = await info(machine, instance.name)
-        obstacle = await find_write_obstacle(machine, instance.name, instance.port, instance.postgresql, found)
-        retention, usable = archive_of(deployment.topology).retention, replace(found, backups=status.serving)
+        contents = await info(machine, instance.name)
+        obstacle = await find_write_obstacle(machine, instance.name, instance.port, instance.postgresql, contents)
+        retention, usable = archive_of(deployment.topology).retention, replace(contents, backups=status.serving)
         estimate = await measure_archive(machine, instance.name, usable, retention)
     except Unavailable as error:
         return replace(status, problem=str(error))
@@ -97,7 +101,7 @@ async def back_up(
     progress: Progress,
     repository: str = "",
 ) -> Backup:
-    """Make a backup now, on the node with the primary."""
+    """Make a pgBackRest backup of this ``kind`` on the node ``primary``, into ``repository`` if one is named."""
     with progress.step("backup", primary) as note:
         client = await find_repository(deployment.machine(primary), instance.name, repository)
         return await make_backup(client, primary, instance.name, kind, instance.postgresql, instance.port, note)
@@ -123,17 +127,19 @@ class Verification:
 
 async def verify_archives(deployment: Deployment, name: str | None, progress: Progress) -> Verification:
     """Verify every file in the archive of the named instance, or of all instances."""
-    found = Verification([], {}, [])
+    verification = Verification([], {}, [])
     for cluster, instance in select_archived_instances(deployment, name):
         try:
             node = await find_primary_node(deployment, cluster, instance)
             for place in archive_of(deployment.topology).repositories:
-                await _verify_repository(use_repository(deployment.machine(node), place), instance, found, progress)
-            if instance.name in found.damaged:
-                found.seen.extend(await read_status(deployment, cluster, instance, whole=True))
+                await _verify_repository(
+                    use_repository(deployment.machine(node), place), instance, verification, progress
+                )
+            if instance.name in verification.damaged:
+                verification.seen.extend(await read_status(deployment, cluster, instance, whole=True))
         except TuchankaError as error:
-            found.failed.append(error)
-    return found
+            verification.failed.append(error)
+    return verification
 
 
 async def _verify_repository(client: Runner, instance: Instance, found: Verification, progress: Progress) -> None:
@@ -161,9 +167,10 @@ async def plan_aside(
     dry_run: bool,
     path: str = "",
 ) -> RecoveryPoint | None:
-    """Check a recovery to a temporary server, from the archive at ``path`` if given, and return where it will end.
+    """Check a point-in-time recovery into the temporary server ``aside``, and return the point that it will reach.
 
-    Only a ``dry_run`` may leave the target unresolved, and return None.
+    ``path`` selects another archive than the instance's own. Only a ``dry_run`` may leave the target unresolved, and
+    return None.
     """
     instance = replace(instance, home=aside.node)  # the home node may be lost
     if path and (sources := await ownership.find_foreign_sources(deployment, [instance], [path])):
@@ -178,7 +185,10 @@ async def plan_aside(
 async def restore_aside(
     deployment: Deployment, instance: Instance, target: Target, aside: Aside, progress: Progress, *, path: str = ""
 ) -> Recovered:
-    """Recover to a temporary server, from the instance's own archive or from the archive at ``path``."""
+    """Recover an instance to ``target`` in the temporary server ``aside``, beside production, which is untouched.
+
+    ``path`` selects another archive than the instance's own.
+    """
     point = await plan_aside(deployment, instance, target, aside, progress, dry_run=False, path=path)
     assert point is not None  # noqa: S101 - only a dry run leaves a target unresolved
     with progress.step("aside", aside.node) as note:

@@ -25,7 +25,10 @@ def describe_restore(
     progress: Progress,
     report: Callable[[tuple[PlannedStep, ...]], object],
 ) -> Procedure:
-    """Return the procedure of ``restore`` in a cluster without a primary; ``report`` gets the standbys' steps."""
+    """Return the resumable tasks of ``restore`` in a cluster without a primary: promote, then restore standbys.
+
+    ``cold`` has chosen the copies to promote. ``report`` gets the steps that the standbys needed.
+    """
 
     async def restore_standbys() -> None:
         report(await restore.restore_standbys(deployment, RestorePlan(request, cold), progress))
@@ -56,7 +59,11 @@ def describe_standalone(
 def _assemble(
     deployment: Deployment, cluster: Cluster, away: Collection[str], resume: Words, *tasks: Task
 ) -> Procedure:
-    """Return a forced start without the nodes ``away``: replicas are told to keep later commits, then tasks run."""
+    """Return the journalled procedure that starts a cluster without its unreachable nodes ``away``, by ``tasks``.
+
+    A first task tells the replicas to keep later commits. ``resume`` is the command that continues after an
+    interruption.
+    """
     mark = Task("mark", partial(mark_forced_start, deployment, cluster, away))
     entry = StartEntry(cluster.name)
     return Procedure(entry, (cluster.name,), resume, (mark, *tasks), None, hold_nothing, is_urgent=True)

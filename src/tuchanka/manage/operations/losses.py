@@ -23,13 +23,14 @@ from tuchanka.topology.types import Cluster
 
 
 def _reachable(state: ClusterState, instance: Instance) -> list[str]:
+    """Return the instance's nodes that are powered on and have answered."""
     return [node for node in instance.nodes if state.node(node).power == "on" and not state.node(node).silent]
 
 
 async def find_unrestored(deployment: Deployment, state: ClusterState, instance: Instance) -> list[Loss]:
     """Return the commits that stopped copies have and the primary has not; a node that fails to answer has none."""
-    seen = state.instance(instance.name)
-    primary = seen.writable_primary
+    observed = state.instance(instance.name)
+    primary = observed.writable_primary
     if primary is None or instance.found:
         return []
 
@@ -40,11 +41,11 @@ async def find_unrestored(deployment: Deployment, state: ClusterState, instance:
             return None
         return await count_loss(machine, paths, f"{paths.data}/pg_wal", wal.timeline, wal.begin)
 
-    stopped = {copy.node for copy in seen.copies if copy.role == "stopped"}
-    if seen.pair is not None:  # what only the other copy of a pair has was never acknowledged
-        stopped &= {*seen.pair.sole}
-    found, _ = await apart(*(look(node) for node in _reachable(state, instance) if node in stopped))
-    return [loss for loss in found if loss]
+    stopped = {copy.node for copy in observed.copies if copy.role == "stopped"}
+    if observed.pair is not None:  # what only the other copy of a pair has was never acknowledged
+        stopped &= {*observed.pair.sole}
+    losses, _ = await apart(*(look(node) for node in _reachable(state, instance) if node in stopped))
+    return [loss for loss in losses if loss]
 
 
 async def find_losses(deployment: Deployment, state: ClusterState, instance: Instance, since: float) -> list[Loss]:
@@ -59,16 +60,16 @@ async def add_loss_findings(deployment: Deployment, cluster: Cluster, state: Clu
 
     def with_finding(copy: Copy, losses: list[Loss]) -> Copy:
         advice = advise("run {}, which saves that WAL and then discards it", "tuchanka", "restore", copy.node)
-        own = (loss for loss in losses if loss.node == copy.node)
-        found = (
-            Finding("lost", f"has commits that were lost in the failover: {loss.amount}", *advice) for loss in own
+        of_copy = (loss for loss in losses if loss.node == copy.node)
+        findings = (
+            Finding("lost", f"has commits that were lost in the failover: {loss.amount}", *advice) for loss in of_copy
         )
-        return replace(copy, found=(*copy.found, *found))
+        return replace(copy, found=(*copy.found, *findings))
 
     instances: list[InstanceState] = []
-    for seen in state.instances:
-        losses = await find_unrestored(deployment, state, cluster.instance(seen.name))
-        instances.append(replace(seen, copies=tuple(with_finding(copy, losses) for copy in seen.copies)))
+    for observed in state.instances:
+        losses = await find_unrestored(deployment, state, cluster.instance(observed.name))
+        instances.append(replace(observed, copies=tuple(with_finding(copy, losses) for copy in observed.copies)))
     return replace(state, instances=tuple(instances))
 
 

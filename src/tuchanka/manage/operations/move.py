@@ -65,7 +65,7 @@ class Moving:
         return Task(name, act, holds, ("move", "back", self.move.name), has_control=is_in_place)
 
     async def settle(self) -> None:
-        """Finish an interrupted cutover."""
+        """Complete or roll back an interrupted cutover, if there is one, and update ``move`` and ``deployment``."""
         if place := in_place.endpoint_of(self.deployment, self.move):
             self.deployment, self.move = await in_place.settle(self.deployment, self.move, place, self.progress)
         else:
@@ -91,7 +91,10 @@ class Moving:
             self.move, self.handed = await engine.hand(deployment, move, budget_s, progress)
 
     async def compare(self) -> None:
-        """Record the nodes' files, and compare both sides after a cutover in place; another cutover has done so."""
+        """After a cutover that swapped the port or VIPs, record the nodes' files and compare both sides' rows.
+
+        The result goes into ``handed``. Any other cutover has compared the rows itself.
+        """
         deployment = self.deployment
         if self.handed and in_place.endpoint_of(deployment, self.move):
             for name in self.clusters:
@@ -101,7 +104,7 @@ class Moving:
             )
 
     async def finish(self) -> None:
-        """Remove the side that doesn't serve, and all that the move has made."""
+        """End the database move or upgrade: remove the side that doesn't serve, and the replication's objects."""
         with self.progress.step("finish", self.move.name) as note:
             await (logical.finish if self.move.upgrades else engine.finish)(self.deployment, self.move, note)
 
@@ -149,13 +152,13 @@ async def start_move(deployment: Deployment, what: str, to: str | None, progress
 
 
 def describe_start(moving: Moving) -> Procedure:
-    """Return the procedure of ``move start``."""
+    """Return the resumable tasks of ``move start``: resolve any interrupted cutover, then copy the databases."""
     tasks = moving.make_task("settle", moving.settle), moving.make_task("copy", moving.copy)
     return moving.describe(("move", "start", moving.move.name), tasks, is_copying=True)
 
 
 async def settle_move(deployment: Deployment, move: Move, progress: Progress) -> tuple[Deployment, Move]:
-    """Finish an interrupted cutover before ``move finish``; after an upgrade the deployment has another topology."""
+    """Complete or roll back an interrupted cutover before ``move finish``; return the updated deployment and move."""
     moving = Moving(deployment, move, progress)
     earlier = read_entry(deployment.path, moving.entry).report
     resume = earlier.resume if earlier else ("move", "finish", move.name)
@@ -173,10 +176,11 @@ async def cut_over(
     back: bool = False,
     take_vip: bool = False,
 ) -> Moving:
-    """Make the target serve, or with ``back`` the source, and compare both sides, unless that side serves already.
+    """Switch the clients of the move ``what`` to its target, or with ``back`` to its source, and compare the rows.
 
-    Raises:
-        DeadlineExceeded: over budget; who served goes on.
+    Does nothing if that side serves already. ``take_vip`` also exchanges the instances' VIPs. The result has the
+    downtime and the comparison in ``handed``. Raises ``DeadlineExceeded`` if the downtime would exceed ``budget_s``;
+    the same side then keeps serving.
     """
     moving = Moving(deployment, record.find(deployment.path, what), progress)
     await carry_out(deployment, describe_cutover(moving, budget_s, back=back, take_vip=take_vip), progress)
@@ -184,7 +188,10 @@ async def cut_over(
 
 
 def describe_cutover(moving: Moving, budget_s: float, *, back: bool, take_vip: bool) -> Procedure:
-    """Return the procedure of ``move cut`` or of ``move back``."""
+    """Return the resumable tasks of ``move cut``, or with ``back`` of ``move back``: cut over, then compare rows.
+
+    ``budget_s`` limits the write downtime. With ``take_vip`` the two instances also exchange their VIPs.
+    """
 
     async def hand_over() -> None:
         deployment, move = moving.deployment, moving.move
@@ -215,11 +222,11 @@ def describe_cutover(moving: Moving, budget_s: float, *, back: bool, take_vip: b
 
 
 async def finish_move(deployment: Deployment, move: Move, progress: Progress) -> None:
-    """End a settled move, and remove the side that doesn't serve."""
+    """End a database move that has no cutover in progress, and remove the side that doesn't serve."""
     await carry_out(deployment, describe_finish(Moving(deployment, move, progress)), progress)
 
 
 def describe_finish(moving: Moving) -> Procedure:
-    """Return the procedure of ``move finish``."""
+    """Return the resumable task of ``move finish``, which drops the inactive side and ends the replication."""
     resume, tasks = ("move", "finish", moving.move.name), [Task("finish", moving.finish, REPLICATING)]
     return Procedure(moving.entry, moving.clusters, resume, tasks, lambda: moving.deployment)

@@ -33,6 +33,7 @@ class ServiceWatch:
     """Tracks, from the heartbeat's events, since when an instance's writes and fresh reads have succeeded."""
 
     def __init__(self, instance: str, vips: tuple[str, ...]) -> None:
+        """Track an instance's test writes (stream ""), and the test reads through each of its standby ``vips``."""
         self.instance = instance
         self.good_since: dict[str, float | None] = dict.fromkeys(("", *vips))
         self.good_beats = 0
@@ -50,6 +51,7 @@ class ServiceWatch:
                 self._set(event.vip, is_fresh(event), event.t)
 
     def _set(self, stream: str, good: bool, t: float) -> None:
+        """Note a success or failure at time ``t`` for a stream: "" for the writes, or a VIP's name for its reads."""
         if not good:
             self.good_since[stream] = None
         elif self.good_since.get(stream) is None:
@@ -57,7 +59,7 @@ class ServiceWatch:
 
     @property
     def steady(self) -> bool:
-        """Whether the heartbeat has started well: enough beats in a row, and every reader reads."""
+        """Whether enough test writes in a row were acknowledged, and the last read through each VIP was fresh."""
         return self.good_beats >= STEADY_BEATS and all(since is not None for since in self.good_since.values())
 
     def is_stable(self, now: float) -> bool:
@@ -72,7 +74,7 @@ class ServiceWatch:
 
 
 def are_steady(watches: Iterable[ServiceWatch]) -> bool:
-    """Whether the heartbeat of every instance has started well."""
+    """Say whether each watched instance has acknowledged enough test writes in a row, and serves fresh reads."""
     return all(watch.steady for watch in watches)
 
 
@@ -131,13 +133,10 @@ async def watch_outage[T](
     measure: bool = True,
     must_measure: bool = False,
 ) -> Watched[T]:
-    """Run an operation while the instance's heartbeat runs, and return its result with its outage.
+    """Run ``act`` while the heartbeat client writes to the instance, and return its result with the outage seen.
 
-    Without ``measure`` it is only done: a trial has its own heartbeat. A measurement that fails does not stop the
-    operation, and leaves the outage unknown.
-
-    Raises:
-        TuchankaError: the operation has failed; or the measurement has, and ``must_measure`` is set.
+    Without ``measure`` it only runs ``act``, as in a fault trial, which has its own heartbeat. A failed measurement
+    leaves the outage None and does not stop the operation; it raises ``TuchankaError`` only with ``must_measure``.
     """
     done: list[Watched[T]] = []
     failures: list[BaseException] = []
@@ -185,6 +184,10 @@ async def watch_outages(
 async def _measure[T](
     deployment: Deployment, cluster: Cluster, instance: Instance, act: Callable[[], Awaitable[T]], progress: Progress
 ) -> Watched[T]:
+    """Run ``act`` under the heartbeat's test writes and reads; return its result, the outage and the lost commits.
+
+    Waits for steady service before it, and for stable service after it.
+    """
     watch = ServiceWatch(instance.name, tuple(vip.name for vip in instance.standby_vips))
     events: list[Event] = []
 
@@ -225,13 +228,15 @@ def measure_gap(events: Iterable[Event], since: float, until: float, counted: Co
     """Return the outage in one instance's heartbeat, for an operation between two monotonic times. Pure."""
     every = list(events)
     writes = tuple(sorted((event for event in every if isinstance(event, Write)), key=lambda write: write.seq))
-    away = [outage for outage in outages(writes) if outage.known >= since]
+    write_outages = [outage for outage in outages(writes) if outage.known >= since]
     reads = sorted(
         (event for event in every if isinstance(event, Read) and event.t >= since), key=lambda read: read.due
     )
     acknowledged = [write.seq for write in writes if write.outcome == "acknowledged"]
     gap = Gap(
-        write_s=_find_longest([None if outage.over is None else outage.over - outage.began for outage in away]),
+        write_s=_find_longest(
+            [None if outage.over is None else outage.over - outage.began for outage in write_outages]
+        ),
         read_s=_find_longest(
             [
                 longest_without([read for read in reads if read.vip == vip], is_fresh)
@@ -263,7 +268,10 @@ def _find_longest(gaps: list[float | None]) -> float | None:
 async def count_commits(
     deployment: Deployment, cluster: Cluster, instance: Instance, *, primary: str, run: str, trial: int, up_to: int
 ) -> CommitsCounted:
-    """Ask the primary which beats of a heartbeat run it has."""
+    """Return the sequence numbers of the heartbeat's test writes, of the run ``run``, that the node ``primary`` has.
+
+    The event also records the ``trial``'s number, and ``up_to``, the last number sent.
+    """
     machine = deployment.machine(cluster.node(primary).name)
     paths = instance.paths
     ranges = await query_ranges(machine, instance.port, ranges_query(run) + ";\n", paths.heartbeat, paths.sockets)
@@ -274,5 +282,5 @@ async def query_ranges(
     machine: Node, port: int, query: str, database: str, sockets: str = PG_SOCKETS
 ) -> list[list[int]]:
     """Run a query that returns one closed range of numbers in each row, and return the ranges."""
-    found = await psql(machine, port, query, database=database, sockets=sockets)
-    return [[int(number) for number in row.split("|")] for row in found.stdout.split()]
+    result = await psql(machine, port, query, database=database, sockets=sockets)
+    return [[int(number) for number in row.split("|")] for row in result.stdout.split()]

@@ -116,10 +116,10 @@ def _describe_preparation(copy: PlannedRefill, options: RecoveryOptions) -> str:
 async def plan_total_loss(
     deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool = False, paths: Collection[str] = ()
 ) -> RecoveryPlan:
-    """Power the machines on, and plan the restore of a cluster that has no copy left; ``paths`` choose archives.
+    """Power the machines on, and plan the restore from the archive of a cluster that has lost all its data.
 
-    Raises:
-        RestoreRefused: a copy is left, which ``force`` gives up; or several archives may be meant.
+    ``paths`` select the archives to read. Raises ``RestoreRefused`` if several archives may be meant, or if a node
+    still has data, unless ``force`` discards that.
     """
     await prepare_boot(deployment, cluster, progress)
     away: tuple[str, ...] = ()
@@ -170,6 +170,7 @@ class _Recovering:
     """The tasks of one recovery."""
 
     def __init__(self, deployment: Deployment, plan: RecoveryPlan, progress: Progress) -> None:
+        """Prepare the tasks of a recovery from the archive, and note whether an earlier run left servers stopped."""
         cluster, refills = plan.cluster, [copy.refill for copy in plan.copies]
         self.deployment, self.plan, self.progress = deployment, plan, progress
         self.swap = stack_of(cluster).plan_swap(deployment, cluster, refills, plan.away)
@@ -183,10 +184,12 @@ class _Recovering:
         self.has_stopped = False
 
     def record_promotion(self, *, is_promoted: bool) -> None:
+        """Record in the journal whether the recovered data serves, which decides what a later cleanup deletes."""
         entry = read_entry(self.deployment.path, RecoveryEntry(self.plan.cluster.name))
         write_entry(self.deployment.path, replace(entry, is_promoted=is_promoted))
 
     async def check(self) -> None:
+        """Refuse a cluster that would not promote the recovered data, and clear older versions' obstacles to it."""
         await self.swap.check()
         await prepare_start(self.deployment, self.plan.cluster, self.plan.away)
 
@@ -202,6 +205,7 @@ class _Recovering:
                     await refiller.build(note)
 
     async def stop(self) -> None:
+        """Stop the instances' servers; before a PITR, first archive their current WAL, or warn if that fails."""
         for refiller in self.refillers if self.plan.target else ():  # the discarded commits stay in the archive
             with self.progress.step("push", refiller.instance.name) as note:
                 if failure := await archive_current_wal(self.deployment, refiller.instance, note):
@@ -232,9 +236,9 @@ class _Recovering:
             report({name: replace(result, warnings=(*result.warnings, *refiller.warnings, *revived))})
 
     async def release(self) -> bool:
-        """After a failure, let clients resume if possible; say whether no stopped server and no begun copy is left.
+        """After a failed recovery, restart the untouched servers if possible; say whether nothing is left to resume.
 
-        The next run continues a begun copy.
+        False if servers stay stopped, or a partly recovered data directory is left, which the next run continues.
         """
         is_stopped = not await self._resume_service() if self.has_stopped else self.was_left_stopped
         places = [copy.place for copy in self.plan.copies if copy.place and copy.place.kind == "recovered"]
@@ -262,6 +266,7 @@ async def _is_begun(deployment: Deployment, place: Aside) -> bool:
 
 
 def _format_command(plan: RecoveryPlan) -> Words:
+    """Return the arguments of the tuchanka command that repeats this recovery after an interruption."""
     paths = dict.fromkeys(f"--archive-path={source.path}" for source in plan.sources.values())
     if plan.target is None:
         return "restore", plan.cluster.name, "--from-archive", *["--force"] * plan.is_forced, *paths
@@ -302,7 +307,10 @@ def describe_recovery(
 
 
 async def discard_successors(deployment: Deployment, cluster: Cluster) -> None:
-    """Delete the copies that an abandoned recovery has built or replaced."""
+    """Delete the data directories that an abandoned PITR has built beside the live data, or has replaced.
+
+    A node on which that fails gets a warning at the end of the command.
+    """
     entry = read_entry(deployment.path, RecoveryEntry(cluster.name))
 
     async def discard(place: Aside) -> None:

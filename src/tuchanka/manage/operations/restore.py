@@ -58,12 +58,17 @@ async def plan_restore(deployment: Deployment, request: RestoreRequest, progress
 
 
 async def _plan(deployment: Deployment, request: RestoreRequest, progress: Progress) -> RestorePlan:
+    """Plan the restore of failed servers: a cold start if no server runs, else the steps of the named node.
+
+    Without a node, the standbys' steps are planned later. Raises if a cold start could lose acknowledged commits,
+    unless the request has ``force``.
+    """
     cluster, stack = request.cluster, stack_of(request.cluster)
     if request.force or request.instance:
         _require_planned_restores(request)
-    held = [instance.name for instance in cluster.instances if request.node in instance.nodes]
-    if request.instance is not None and request.instance not in held:
-        raise UnknownName("instance", request.instance, held)
+    on_node = [instance.name for instance in cluster.instances if request.node in instance.nodes]
+    if request.instance is not None and request.instance not in on_node:
+        raise UnknownName("instance", request.instance, on_node)
     await prepare_boot(deployment, cluster, progress)
     cold = await stack.plan_cold_start(deployment, cluster, "restore", progress)
     if cold is not None and cold.refuse is not None and not request.force:
@@ -134,8 +139,8 @@ async def restore_standbys(deployment: Deployment, plan: RestorePlan, progress: 
 async def _has_only_primaries(deployment: Deployment, request: RestoreRequest) -> bool:
     """Say whether every requested copy on the node is a primary, so that a cold start has left nothing to restore."""
     state = await stack_of(request.cluster).observe(deployment, request.cluster)
-    held = [instance.name for instance in request.cluster.instances if request.node in instance.nodes]
-    return {state.instance(name).primary for name in held if request.instance in {None, name}} == {request.node}
+    on_node = [instance.name for instance in request.cluster.instances if request.node in instance.nodes]
+    return {state.instance(name).primary for name in on_node if request.instance in {None, name}} == {request.node}
 
 
 async def _save_discarded_wal(

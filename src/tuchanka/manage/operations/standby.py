@@ -31,8 +31,10 @@ async def take_out_of_standby(
     """End a node's standby mode, and wait until the cluster is healthy; a rebooted node is restored."""
     stack = stack_of(cluster)
     await require_consent_to_return(deployment, cluster, [node])
-    seen = (await stack.observe(deployment, cluster)).node(node)
-    if not (seen.stack_running or seen.silent) and await end_planned_work(deployment, cluster, "standby", node):
+    node_state = (await stack.observe(deployment, cluster)).node(node)
+    if not (node_state.stack_running or node_state.silent) and await end_planned_work(
+        deployment, cluster, "standby", node
+    ):
         await restore_copies(
             deployment, await plan_restore(deployment, RestoreRequest(cluster, node), progress), progress
         )
@@ -44,12 +46,15 @@ async def take_out_of_standby(
 async def set_maintenance(
     deployment: Deployment, cluster: Cluster, mode: Literal["on", "off"], progress: Progress
 ) -> ClusterState:
-    """Turn a cluster's maintenance mode on or off, and wait until that is in force."""
+    """Turn a cluster's maintenance mode on or off, wait until that takes effect, and return the cluster's state."""
     work = await stack_of(cluster).set_maintenance(deployment, cluster, mode)
     with progress.step("maintenance", cluster.name) as note:
         return await work(note)
 
 
 async def end_planned_work(deployment: Deployment, cluster: Cluster, work: Unfinished, node: str = "") -> bool:
-    """End an unfinished standby, maintenance or restart; return false if the cluster runs on no node."""
+    """Undo what an interrupted standby, maintenance or restart left in the cluster manager's configuration.
+
+    ``node`` is the node in standby mode. Returns false if the cluster runs on no node.
+    """
     return await stack_of(cluster).end_planned_work(deployment, cluster, work, node)

@@ -27,7 +27,7 @@ async def create_and_start(
 ) -> None:
     """Create a lab's machines and clusters, have ``heal`` undo leftover faults, and make the clusters healthy.
 
-    The services come last: they boot beside the clusters, and no cluster waits for them.
+    The machines of optional services, such as monitoring, are awaited last, because no cluster depends on them.
     """
     new = [cluster for cluster in clusters if "setup" not in lab.stages(cluster.nodes[0].name)]
     await pipeline.setup(lab, clusters, progress)
@@ -36,7 +36,12 @@ async def create_and_start(
         await heal(lab, clusters)
     await together(*(bring_up(lab, cluster, progress) for cluster in clusters))
     await together(*(record_shared(lab, cluster) for cluster in new))
-    await together(*(start_service_machine(lab, own.name, clusters, progress) for own in lab.topology.services))
+    await together(
+        *(
+            start_service_machine(lab, service_machine.name, clusters, progress)
+            for service_machine in lab.topology.services
+        )
+    )
     hosts = {*needed_by(lab.topology, clusters)} - {machine.name for machine in lab.topology.services}
     await wait_for_proxies(lab, hosts, clusters, progress)
 

@@ -87,13 +87,14 @@ async def update_cluster(
     measure: bool = True,
     reboot: bool = False,
 ) -> dict[str, Gap]:
-    """Update the nodes that ``plan_update`` has named, or without a plan all; return the outage of each instance.
+    """Update a cluster's packages node by node, and return instance → its worst outage, if ``measure`` is set.
 
-    A cluster that isn't healthy, because a run was killed, is updated to its end without a measurement.
+    ``planned`` are the nodes in order; None takes all nodes through the update without fetching packages. ``others``
+    are replicas or the witness, which follow. ``reboot`` reboots each machine. A cluster that a killed run has left
+    unhealthy is updated to the end without a measurement.
 
-    Raises:
-        SwitchoverRefused: no standby could take over what a node has.
-        CommandFailed: the installation failed; its node is in standby, and the next run goes on there.
+    Raises ``SwitchoverRefused`` if no standby can take over from a node, and ``CommandFailed`` if an installation
+    fails; that node stays in standby mode, and the next run continues there.
     """
     names = order_nodes(await observe_for_decision(deployment, cluster)) if planned is None else planned
     if names:
@@ -290,6 +291,7 @@ async def find_reboots_due(deployment: Deployment, names: Sequence[str]) -> list
 
 
 def _upgrades(deployment: Deployment, node: str) -> Upgrades:
+    """Return the object that finds and fetches a machine's package updates, with a download folder on this host."""
     return find_upgrades(deployment.topology, deployment.path / "packages" / node)
 
 

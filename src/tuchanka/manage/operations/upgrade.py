@@ -86,7 +86,7 @@ def _render_new_topology(deployment: Deployment, request: UpgradeRequest) -> str
 
 
 async def _check_new(deployment: Deployment, request: UpgradeRequest) -> None:
-    """Refuse a new upgrade before it changes anything."""
+    """Raise if an online major upgrade can't begin; first remove the empty data directories of an interrupted try."""
     instance = request.instance
     if link.is_begun(deployment, instance):
         what, hint = "an upgrade by pg_upgrade --link is in progress", "repeat that upgrade with --method link"
@@ -99,7 +99,7 @@ async def _check_new(deployment: Deployment, request: UpgradeRequest) -> None:
 
 
 async def _remove_trial_servers(deployment: Deployment, request: UpgradeRequest) -> None:
-    """Remove the empty data directories that a lost command has left before its upgrade began."""
+    """Remove the new version's empty data directories, if an upgrade was killed during its preliminary check."""
     instance = request.instance
     entry = read_entry(deployment.path, UpgradeEntry(instance.name))
     if entry.trial_version != request.to or request.to <= instance.postgresql:
@@ -121,6 +121,7 @@ def _name_trial_servers(request: UpgradeRequest) -> str:
 
 
 def _format_command(request: UpgradeRequest) -> Words:
+    """Return the arguments of the ``tuchanka upgrade`` command that repeats this request."""
     budget = () if request.method == "link" else ("--budget", f"{request.budget_s:g}")
     return "upgrade", request.instance.name, "--to", str(request.to), "--method", request.method, *budget
 
@@ -137,9 +138,10 @@ async def check_online(deployment: Deployment, request: UpgradeRequest, progress
 async def upgrade_online(
     deployment: Deployment, request: UpgradeRequest, progress: Progress, *, measure: bool = True
 ) -> Watched[tuple[Move, Handed]]:
-    """Replicate an instance into the new version, switch the clients over, and compare both versions.
+    """Upgrade by logical replication: copy the instance to the new version, cut over, and compare the rows.
 
-    The old version follows then; ``move`` has the way back, and the end.
+    Returns the move and the cutover's result, with the outage if ``measure`` is set. The old version then subscribes
+    to the new one, until ``tuchanka move back`` or ``move finish``.
     """
     move, name = _find_begun_move(deployment, request), request.instance.name
     if move is None:
@@ -187,6 +189,7 @@ def describe_online(
 
 
 async def _refuse_leaving_slots(deployment: Deployment, serving: str) -> None:
+    """Raise ``LossNotConfirmed`` if an upgrade would leave logical slots behind on the instance ``serving``."""
     side = await side_of(deployment, serving)
     await refuse_leaving_slots(side.machine, side.instance)
 
