@@ -443,7 +443,7 @@ async def remove(side: Side, databases: Collection[str]) -> None:
 
 
 async def forget_slots(side: Side, databases: Collection[str]) -> None:
-    """Drop the move's slots of these databases on every node of the instance, or they would retain WAL forever."""
+    """Drop a move's logical slots for these databases on all of the instance's nodes, or they would retain WAL."""
 
     async def one(node: Node) -> None:
         # One that is off loses them with its restore.
@@ -459,11 +459,11 @@ async def forget_slots(side: Side, databases: Collection[str]) -> None:
 async def tables(subscriber: Side, databases: Collection[str]) -> Copied:
     """Return the progress of the subscriber's initial table copy, summed over the databases."""
     answers = await together(
-        *(psql(subscriber.machine, subscriber.port, sql.TABLES, database=item) for item in databases)
+        *(psql(subscriber.machine, subscriber.port, sql.TABLES, database=entry) for entry in databases)
     )
     counts = [answer.stdout.strip().split("|") for answer in answers]
-    left, total = (sum(int(item[at]) for item in counts) for at in (0, 1))
-    return Copied(left, total, all(item[2] == "t" for item in counts))
+    left, total = (sum(int(entry[at]) for entry in counts) for at in (0, 1))
+    return Copied(left, total, all(entry[2] == "t" for entry in counts))
 
 
 async def wait_copied(

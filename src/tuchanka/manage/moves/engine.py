@@ -123,14 +123,16 @@ async def standing(deployment: Deployment, move: Move) -> Standing:
 async def _delay(publisher: Side, subscriber: Side, database: str) -> float | None:
     """Commit a marker on the publisher, and return the seconds until the subscriber has it; None on a timeout."""
     async with (
-        session(publisher.machine, publisher.port, database) as there,
-        session(subscriber.machine, subscriber.port, database) as here,
+        session(publisher.machine, publisher.port, database) as on_publisher,
+        session(subscriber.machine, subscriber.port, database) as on_subscriber,
     ):
-        await together(there.ask(sql.OURS), here.ask(f"set statement_timeout = {DELAY_S * 1000:.0f};"))
+        await together(
+            on_publisher.ask(sql.OURS), on_subscriber.ask(f"set statement_timeout = {DELAY_S * 1000:.0f};")
+        )
         began = time.monotonic()
-        (mark,) = await there.ask(sql.MARK)
+        (mark,) = await on_publisher.ask(sql.MARK)
         try:
-            await here.ask(sql.wait_for_mark(int(mark)))
+            await on_subscriber.ask(sql.wait_for_mark(int(mark)))
         except CommandFailed:
             return None
         return round(time.monotonic() - began, 3)
@@ -302,23 +304,27 @@ async def hand(deployment: Deployment, move: Move, budget_s: float, progress: Pr
     """
     old, new = await ready(deployment, move)
     move = await prepare(move, old, new, progress)
-    async with sessions_with(old, move.databases) as there, sessions_with(new, move.databases) as here:
+    async with sessions_with(old, move.databases) as old_sessions, sessions_with(new, move.databases) as new_sessions:
         record.write(deployment.path, replace(move, state="handing over"))
         with progress.step("hand over", f"→ {new.name}"):
             try:
-                gap, done = await hand_over(there, here, move, budget_s)
+                gap, done = await hand_over(old_sessions, new_sessions, move, budget_s)
             except TuchankaError:
                 await settle(deployment, replace(move, state="handing over"))
                 raise
         with progress.step("turn round", f"→ {old.name}"):
             move = await turn_round(deployment, replace(move, turned=done.turned, kept=tuple(done.kept)), old, new)
         with progress.step("compare", move.name) as note:
-            rows, differences = await compare_all(there, here, note)
+            rows, differences = await compare_all(old_sessions, new_sessions, note)
     return move, Handed(gap, rows, differences)
 
 
 async def turn_round(deployment: Deployment, move: Move, old: Side, new: Side) -> Move:
-    """After a cutover, subscribe ``old`` to ``new`` by the prepared slots, and record the move; safe to repeat."""
+    """Reverse the logical replication after a cutover, so that ``old`` subscribes to ``new``; safe to repeat.
+
+    Also closes the databases on ``old``, and starts the pg_cron jobs on ``new``. Records and returns the updated
+    move.
+    """
     await psql(old.machine, old.port, sql.close(move.databases) + let_follow(move.databases))
     for database in move.databases:
         await psql(new.machine, new.port, sql.OURS + sql.UNSUBSCRIBE, database=database)
@@ -342,10 +348,10 @@ async def compare_all(old: Sessions, new: Sessions, note: Note) -> tuple[int, tu
     rows, differences = 0, list[Difference]()
     for database in old.databases:
         note(database)
-        sessions = {talking.side.name: talking.databases[database] for talking in (old, new)}
-        counted, found = await compare_rows(database, sessions)
+        sessions = {of_side.side.name: of_side.databases[database] for of_side in (old, new)}
+        counted, differing = await compare_rows(database, sessions)
         rows += counted
-        differences += found
+        differences += differing
     return rows, tuple(differences)
 
 
@@ -355,14 +361,22 @@ async def compare_served(
     """Compare both sides at one snapshot, briefly blocking writers; return the row count and the differences."""
     serving, following = await sides(deployment, move)
     with progress.step("compare", move.name) as note:
-        async with sessions_with(serving, move.databases) as there, sessions_with(following, move.databases) as here:
+        async with (
+            sessions_with(serving, move.databases) as on_publisher,
+            sessions_with(following, move.databases) as on_subscriber,
+        ):
             for database in move.databases:
-                await pin_together(serving, database, there.databases[database], here.databases[database])
-            return await compare_all(there, here, note)
+                await pin_together(
+                    serving, database, on_publisher.databases[database], on_subscriber.databases[database]
+                )
+            return await compare_all(on_publisher, on_subscriber, note)
 
 
 async def finish(deployment: Deployment, move: Move, note: Note = lambda _: None) -> None:
-    """Drop the subscriber's databases and end the move; raise ``DeploymentError`` if that could lose writes."""
+    """End a database move: drop the inactive side's databases, and the serving side's slots and DDL block.
+
+    ``note`` is told of waits for locks. Raises ``DeploymentError`` if the drop could lose writes.
+    """
     serving, following = await sides(deployment, move)
     await must_serve(serving, move)
     await remove_followers(following, move.databases)

@@ -51,8 +51,9 @@ async def active_jobs(side: Side, databases: Collection[str]) -> tuple[Job, ...]
 
 
 async def _jobs(side: Side, query: str) -> list[Job]:
-    found = await psql(side.machine, side.port, _IF_THERE.format(what=literal(query)))
-    return [json.loads(line) for line in found.stdout.splitlines()]
+    """Run a query on cron.job that gives one JSON object per row, and return them; none without pg_cron."""
+    result = await psql(side.machine, side.port, _IF_THERE.format(what=literal(query)))
+    return [json.loads(line) for line in result.stdout.splitlines()]
 
 
 def let_jobs_rest(databases: Collection[str]) -> str:
@@ -67,8 +68,10 @@ async def wake_jobs(side: Side, jobs: Sequence[Job]) -> None:
     An older one may not know a job's schedule: that one is left out, and the others run.
     """
     if jobs:
-        made = "".join(_IF_THERE.format(what=literal(one)) for one in scheduled_jobs(jobs, await _jobs(side, _ROW)))
-        await psql(side.machine, side.port, f"\\set ON_ERROR_STOP off\n{made}")
+        script = "".join(
+            _IF_THERE.format(what=literal(statement)) for statement in scheduled_jobs(jobs, await _jobs(side, _ROW))
+        )
+        await psql(side.machine, side.port, f"\\set ON_ERROR_STOP off\n{script}")
 
 
 def scheduled_jobs(jobs: Sequence[Job], there: Sequence[Job]) -> list[str]:
@@ -98,6 +101,7 @@ def scheduled_jobs(jobs: Sequence[Job], there: Sequence[Job]) -> list[str]:
 
 
 def _in(databases: Iterable[str]) -> str:
+    """Return the SQL condition that a pg_cron job belongs to one of these databases."""
     return f"database in ({', '.join(map(literal, databases))})"
 
 
@@ -173,10 +177,10 @@ async def _wait_for_subscriber(database: str, publisher: Session, subscriber: Se
 async def compare_rows(database: str, sides: Mapping[str, Session]) -> tuple[int, tuple[Difference, ...]]:
     """Return how many rows were compared, and the tables that differ; ``sides`` maps an instance to its session."""
     names, sessions = tuple(sides), tuple(sides.values())
-    await together(*(one.ask(SAME_TEXT) for one in sessions))
-    lists = await together(*(one.ask(USER_TABLES) for one in sessions))
+    await together(*(connection.ask(SAME_TEXT) for connection in sessions))
+    lists = await together(*(connection.ask(USER_TABLES) for connection in sessions))
     both = set(lists[0]) & set(lists[1])
-    found = [
+    differences = [
         Difference(database, table, (f"only {name} has the table",))
         for name, tables in zip(names, lists, strict=True)
         for table in sorted(set(tables) - both)
@@ -189,8 +193,8 @@ async def compare_rows(database: str, sides: Mapping[str, Session]) -> tuple[int
         if answers[0] != answers[1]:
             differing = await _rows(table, names, sessions)
             if not any(map(any, await _both(_emptied(table), sessions))):
-                found.append(Difference(database, table, differing))
-    return rows, tuple(found)
+                differences.append(Difference(database, table, differing))
+    return rows, tuple(differences)
 
 
 async def _both(question: str, sessions: tuple[Session, ...]) -> list[list[str]]:
@@ -252,12 +256,12 @@ class Sessions:
     @property
     def pids(self) -> tuple[int, ...]:
         """The server's processes that serve these sessions."""
-        return tuple(one.pid for one in (self.admin, self.roles, *self.databases.values()))
+        return tuple(connection.pid for connection in (self.admin, self.roles, *self.databases.values()))
 
 
 @contextlib.asynccontextmanager
 async def sessions_with(side: Side, databases: Sequence[str]) -> AsyncIterator[Sessions]:
-    """Open the sessions with one side."""
+    """Yield open sessions on one primary of a move: for administration, for locking roles, and in each database."""
     async with contextlib.AsyncExitStack() as stack:
 
         async def enter(database: str) -> Session:
@@ -320,7 +324,11 @@ async def take(old: Sessions, new: Sessions, move: Move, budget_s: float) -> Ali
 
 
 async def _take(old: Sessions, new: Sessions, move: Move, budget_s: float) -> Alike:
-    """Disconnect the clients of ``old``, bring ``new`` up to date, pin snapshots; return the roles' outcome."""
+    """Do a cutover's work: close the databases on ``old``, end their clients, and let ``new`` catch up.
+
+    Both sides then hold snapshots for a later comparison. Returns the outcome of copying roles, privileges and
+    settings. ``budget_s`` bounds the statements. Raises ``DeploymentError`` for data that would be lost.
+    """
     # What is still waited for when the budget is used up must not go on in the server.
     bounds = f"set statement_timeout = {int((budget_s + 1) * 1000)};"
     bounded = (old.roles, *old.databases.values(), *new.databases.values())
@@ -359,12 +367,12 @@ async def _alike(old: Sessions, new: Sessions, move: Move) -> Alike:
 
 async def _follow(old: Sessions, new: Sessions, database: str) -> None:
     """Wait until ``new`` has a database's last commit, copy the sequences, and advance the reverse slot."""
-    there, here, slot = old.databases[database], new.databases[database], sql.slot(database, old.side.name)
-    (mark,) = await there.ask(sql.MARK)
-    sequences = await there.ask(sql.SEQUENCES)
-    await here.ask(sql.wait_for_mark(int(mark)))
-    await here.ask("\n".join(sequences) + SECURE)
-    await here.ask(sql.keep_from_now(slot))
+    publisher, subscriber, slot = old.databases[database], new.databases[database], sql.slot(database, old.side.name)
+    (mark,) = await publisher.ask(sql.MARK)
+    sequences = await publisher.ask(sql.SEQUENCES)
+    await subscriber.ask(sql.wait_for_mark(int(mark)))
+    await subscriber.ask("\n".join(sequences) + SECURE)
+    await subscriber.ask(sql.keep_from_now(slot))
 
 
 async def opened(side: Side, move: Move) -> bool:

@@ -180,8 +180,10 @@ select format('select case when clock_timestamp() > %L then %L when exists (sele
 
 async def _orphans(side: Side, database: str) -> list[str]:
     """Return the foreign keys that have rows without parents; those that take too long are left out."""
-    told = await psql_long(side.machine, side.port, ORPHANS, database=database, what="the check of the foreign keys")
-    return [line for line in told.stdout.splitlines() if line and not line.startswith("?")]
+    result = await psql_long(
+        side.machine, side.port, ORPHANS, database=database, what="the check of the foreign keys"
+    )
+    return [line for line in result.stdout.splitlines() if line and not line.startswith("?")]
 
 
 async def _rate(side: Side, database: str, table: str, size: int) -> float:
@@ -228,7 +230,8 @@ def plan(source: Facts, target: Facts) -> tuple[Point, ...]:
 
 
 def _servers(source: Facts, target: Facts) -> Iterator[Point]:
-    count, content = len(source.databases), sum(one["bytes"] for one in source.databases.values())
+    """Yield a move plan's obstacles ("no"), warnings ("mind") and notes about the two servers as a whole."""
+    count, content = len(source.databases), sum(database["bytes"] for database in source.databases.values())
     for facts in (source, target):
         if facts.server["wal_level"] != "logical":
             yield Point("no", facts.name, "wal_level isn't logical", "remove wal_level from the instance's settings")
@@ -267,6 +270,7 @@ def _servers(source: Facts, target: Facts) -> Iterator[Point]:
 
 
 def _roles(source: Facts, target: Facts) -> Iterator[Point]:
+    """Yield a move plan's notes and warnings on roles: created on the target, given privileges, or already there."""
     done = alike(source.beside, target.beside, Known(), whole=UPGRADE in target.name)
     if done.known.made:
         yield Point("note", target.name, f"gets the roles {_some(done.known.made)}, with their passwords")
@@ -309,6 +313,10 @@ def _room(facts: Facts, count: int) -> Iterator[Point]:
 
 
 def _database(name: str, facts: Mapping[str, Any], source: Facts, target: Facts) -> Iterator[Point]:
+    """Yield the obstacles ("no"), warnings and notes for moving the database ``name`` by logical replication.
+
+    ``facts`` is what the query ``OF_DATABASE`` has found in it on the source.
+    """
     if facts["large_objects"]:
         hint = "store the large objects in bytea columns, or upgrade with --method link"
         yield Point("no", name, f"has {facts['large_objects']} large objects, which aren't replicated", hint)
@@ -422,6 +430,7 @@ def _plain(locale: str) -> str:
 
 
 def _some(names: Sequence[str]) -> str:
+    """Return the first few names, joined by commas, and how many more there are."""
     more = len(names) - SHOWN
     return ", ".join(names[:SHOWN]) + (f" and {more} more" if more > 0 else "")
 
@@ -440,7 +449,7 @@ class Request:
 
     @property
     def move(self) -> Move:
-        """The move as it begins."""
+        """The initial record of the requested database move, in which the source instance still serves."""
         source, target = self.source.name, self.target.name
         return Move(self.name, source, target, tuple(self.limits), serving=source, limits=self.limits)
 
@@ -451,21 +460,22 @@ async def find_request(deployment: Deployment, what: str, to: str) -> Request:
     if name == to:
         raise InputError("is already on that instance", where=what, hint="name another instance with --to")
     source, target = await together(side_of(deployment, name), side_of(deployment, to))
-    limits, there = await together(databases_of(source), databases_of(target))
+    limits, on_target = await together(databases_of(source), databases_of(target))
     if wanted and wanted not in limits:
         raise UnknownName("database", wanted, sorted(limits.keys() - list_own_databases(source)))
-    chosen = [wanted] if wanted else [one for one in limits if one not in list_own_databases(source)]
+    chosen = [wanted] if wanted else [database for database in limits if database not in list_own_databases(source)]
     if not chosen:
         raise InputError("has no user database", where=what, hint="create a database first")
-    if taken := sorted({*chosen} & there.keys()):
+    if taken := sorted({*chosen} & on_target.keys()):
         hint = "drop or rename that database"
         raise InputError(f"{to} already has a database {taken[0]!r}", where=what, hint=hint, code="database-exists")
-    request = Request(what, source, target, {one: limits[one] for one in chosen})
+    request = Request(what, source, target, {database: limits[database] for database in chosen})
     _must_have_no_rival(deployment, request)
     return request
 
 
 def _must_have_no_rival(deployment: Deployment, request: Request) -> None:
+    """Raise ``InputError`` if an unfinished move conflicts with the requested one."""
     if other := rival(record.read_all(deployment.path), request.move):
         what = f"{other.name} is still being moved from {other.source} to {other.target}"
         hint = f"first run 'tuchanka move finish {other.name}'"

@@ -40,7 +40,7 @@ class Side:
 
     @property
     def paths(self) -> InstancePaths:
-        """Where it is on its nodes."""
+        """The instance's directories, files and programs on its nodes."""
         return self.instance.paths
 
     @property
@@ -68,10 +68,10 @@ def in_other_version(instance: Instance, version: int) -> Instance:
 
 
 async def side_of(deployment: Deployment, name: str) -> Side:
-    """Look for the instance's primary; ``INSTANCE@VERSION`` is the one of that version, which may run beside it.
+    """Find the primary of the instance ``name``, and return it with its other nodes and timeline.
 
-    Raises:
-        DeploymentError: it has none.
+    ``INSTANCE@VERSION`` selects a major version, since two run side by side during an upgrade. Raises
+    ``DeploymentError`` if there is no primary.
     """
     plain, _, version = name.partition("@")
     cluster = deployment.topology.cluster_with_instance(plain)
@@ -91,12 +91,13 @@ async def side_of(deployment: Deployment, name: str) -> Side:
         instance,
         machine,
         tuple(deployment.machine(other) for other in instance.nodes if other != node),
-        tuple(str(cluster.node(one).address) for one in instance.nodes),
+        tuple(str(cluster.node(member).address) for member in instance.nodes),
         int(timeline.stdout),
     )
 
 
 async def _writable(deployment: Deployment, instance: Instance) -> str | None:
+    """Return the first of the instance's nodes whose server answers that it is not in recovery, or None."""
     for name in instance.nodes:
         with contextlib.suppress(MachineError, DeadlineExceeded):
             if (await psql(deployment.machine(name), instance.port, "select pg_is_in_recovery();\n")).stdout == "f\n":
@@ -119,7 +120,10 @@ async def databases_of(side: Side) -> dict[str, int]:
 
 
 async def let_in(deployment: Deployment, publisher: Side, subscriber: Side) -> None:
-    """Let the subscriber's nodes read everything of the publisher, by the role that its standbys have."""
+    """Let the subscriber's nodes log in to the publisher as its replication role, and read all its tables.
+
+    Writes a password file on those nodes, and gives the role pg_read_all_data, BYPASSRLS and no timeouts.
+    """
     password = deployment.secrets().replication
     role = publisher.paths.replicator
     line = "".join(f"*:*:*:{prefix}{REPLICATOR}:{password}\n" for prefix in ("", ROLE_PREFIX))
@@ -132,8 +136,10 @@ async def let_in(deployment: Deployment, publisher: Side, subscriber: Side) -> N
     limits = TIMEOUTS if publisher.paths.version >= TRANSACTIONS_SINCE else TIMEOUTS[:-1]
     rights = [f"grant pg_read_all_data to {role}", f"alter role {role} bypassrls"]
     rights += [f"alter role {role} set {limit} to 0" for limit in limits]
-    told = (await psql(publisher.machine, publisher.port, carry_out([("rights", one) for one in rights]))).stdout
-    if failed := failures(told):
+    output = (
+        await psql(publisher.machine, publisher.port, carry_out([("rights", statement) for statement in rights]))
+    ).stdout
+    if failed := failures(output):
         raise DeploymentError(
             f"can't be read by {role}: {failed[0]}",
             where=publisher.name,
@@ -165,7 +171,7 @@ async def blockers(side: Side, *pids: int) -> str:
 
 
 async def patiently(side: Side, database: str, statements: str, note: Note) -> list[str]:
-    """Run statements in a session of their own, and tell ``note`` whom they wait for; return the lines they give.
+    """Run SQL that may wait long for locks, telling ``note`` which sessions block it; return its output lines.
 
     Raises:
         DeadlineExceeded: they have been blocked for a day.
@@ -175,8 +181,8 @@ async def patiently(side: Side, database: str, statements: str, note: Note) -> l
         work = asyncio.ensure_future(waiting.ask_long(NOTICED + statements, what="a statement", still_s=PATIENCE_S))
         try:
             while not (await asyncio.wait({work}, timeout=ASK_S))[0]:
-                if found := await blockers(side, waiting.pid):
-                    note(f"waits for {found}")
+                if blocking := await blockers(side, waiting.pid):
+                    note(f"waits for {blocking}")
             return work.result()
         finally:
             work.cancel()
