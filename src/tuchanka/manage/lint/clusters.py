@@ -65,6 +65,7 @@ def servers_heal_themselves(topology: Topology) -> Iterator[Problem]:
 
 
 def _unused(cluster: Cluster) -> Iterator[Problem]:
+    """Yield a warning for each node with a BMC, in a cluster that the caller has found to use no fencing device."""
     for node in cluster.nodes:
         if node.bmc is not None:
             key = f"clusters.{cluster.name}.nodes.{node.name}.bmc"

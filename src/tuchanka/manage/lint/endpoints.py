@@ -47,6 +47,7 @@ def subnets_fit(topology: Topology) -> Iterator[Problem]:
 
 
 def _lint_nat(topology: Topology) -> Iterator[Problem]:
+    """Yield an error if a witness behind NAT (it has a ``private_address``) is in a lab, or is a proxy."""
     if (witness := topology.witness) and witness.private_address:
         key = "witness.private_address"
         if topology.environment.owns_network:
@@ -56,6 +57,7 @@ def _lint_nat(topology: Topology) -> Iterator[Problem]:
 
 
 def _lint_ipv6(cluster: Cluster, instance: Instance) -> Iterator[Problem]:
+    """Yield a problem if IPv6 clients are allowed, but the server, its VIP or its proxy has only IPv4."""
     if network := next((network for network in instance.client_networks if ":" in network), ""):
         key = f"{instance_key(cluster, instance)}.client_networks"
         if "*" not in instance.listen_addresses:
@@ -69,6 +71,10 @@ def _lint_ipv6(cluster: Cluster, instance: Instance) -> Iterator[Problem]:
 
 
 def _lint_vips(topology: Topology, cluster: Cluster, instance: Instance) -> Iterator[Problem]:
+    """Yield errors for VIPs that would cross subnets, and for several standbys with neither a VIP nor our agent.
+
+    ``helpers.stock`` means unmodified PAF, whose standbys find a new primary only by its VIP.
+    """
     key = instance_key(cluster, instance)
     subnets = [*dict.fromkeys(str(topology.subnet_of(node)) for node in instance.nodes)]
     if instance.vips and len(subnets) > 1:
@@ -94,6 +100,7 @@ def proxies_fit(topology: Topology) -> Iterator[Problem]:
 
 
 def _lint_proxy(topology: Topology, instance: Instance, proxy: Proxy, key: str) -> Iterator[Problem]:
+    """Yield the problems of an instance's proxy table ``key``: a single site, access rules, and pooling options."""
     site, *others = {topology.machine(name).site for name in proxy.machines}
     if not others:
         what = f"the loss of {f'site {site}' if proxy.machines[1:] else proxy.machines[0]} cuts off all clients"
@@ -112,6 +119,7 @@ def _lint_proxy(topology: Topology, instance: Instance, proxy: Proxy, key: str) 
 
 
 def _check_pooler(instance: Instance, proxy: Proxy, key: str) -> Iterator[Problem]:
+    """Yield the problems of the PgBouncer options in the table ``key``: settings, connection limits and TLS files."""
     for name, value in proxy.settings.items():
         if name not in SETTABLE:
             hint = f"choose from: {', '.join(get_close_matches(name, SETTABLE) or sorted(SETTABLE))}"

@@ -19,12 +19,12 @@ def line_of(text: str, key: str) -> int:
     best, deepest = 1, 0
     for number, line in enumerate(text.splitlines(), 1):
         if header := _HEADER.match(line):
-            table = found = _parts(header[1])
+            table = names = _parts(header[1])
         elif assigned := _ASSIGNED.match(line):
-            found = [*table, *_parts(assigned[1])]
+            names = [*table, *_parts(assigned[1])]
         else:
             continue
-        common = len(list(takewhile(lambda pair: pair[0] == pair[1], zip(found, wanted, strict=False))))
+        common = len(list(takewhile(lambda pair: pair[0] == pair[1], zip(names, wanted, strict=False))))
         if common > deepest:
             best, deepest = number, common
     return best
@@ -40,6 +40,7 @@ def _line(problem: Problem, text: str) -> int:
 
 
 def _parts(key: str) -> list[str]:
+    """Split a dotted TOML key into its names, without quotes and array indexes."""
     return [part.strip().strip("\"'") for part in re.sub(r"\[\d+\]", "", key).split(".")]
 
 

@@ -153,6 +153,7 @@ def _values(topology: Topology, key: str, instance: Instance) -> Iterator[Proble
 
 
 def _check_requirements(key: str, instance: Instance) -> Iterator[Problem]:
+    """Report extensions missing from shared_preload_libraries, and unknown locales, under the table ``key``."""
     for name in list_preloaded(instance):
         if name not in split_list(instance.settings.get(PRELOADED, name)):
             yield Problem(
@@ -185,7 +186,7 @@ def _accepted(key: str, instance: Instance) -> Iterator[Problem]:
 
 
 def settings_of_services_are_theirs(topology: Topology) -> Iterator[Problem]:
-    """Yield an error for each parameter that both an instance and a service of the topology set."""
+    """Yield an error for each PostgreSQL parameter that both an instance and an optional service set."""
     for cluster in topology.clusters:
         for instance in cluster.instances:
             taken = {name for node in instance.nodes for name in registry.settings(topology, cluster, instance, node)}
@@ -195,7 +196,10 @@ def settings_of_services_are_theirs(topology: Topology) -> Iterator[Problem]:
 
 
 def services_leave_guarantees_alone(topology: Topology) -> Iterator[Problem]:
-    """Report a service that sets a guarded parameter: ``postgres.effective`` sees only the instance's settings."""
+    """Yield an error if an optional service, such as monitoring, sets a safety-critical parameter such as fsync.
+
+    The usual check of those parameters, ``postgres.effective``, sees only the instance's own settings.
+    """
     for cluster in topology.clusters:
         for instance in cluster.instances:
             taken = {name for node in instance.nodes for name in registry.settings(topology, cluster, instance, node)}

@@ -20,7 +20,9 @@ def _host_names(topology: Topology) -> Iterator[tuple[str, str]]:
     for cluster in topology.clusters:
         for node in cluster.nodes:
             yield f"clusters.{cluster.name}.nodes.{node.name}", node.name
-        yield from ((f"clusters.{cluster.name}.replicas.{own.name}", own.name) for own in cluster.replicas)
+        yield from (
+            (f"clusters.{cluster.name}.replicas.{replica.name}", replica.name) for replica in cluster.replicas
+        )
         for instance in cluster.instances:
             key = instance_key(cluster, instance)
             yield f"{key}.primary_vip.name", instance.primary_vip.name
@@ -29,7 +31,7 @@ def _host_names(topology: Topology) -> Iterator[tuple[str, str]]:
 
 
 def _target_names(topology: Topology) -> Iterator[tuple[str, str]]:
-    """Yield the key and the name of every site, machine and cluster: the command line takes one for another."""
+    """Yield the topology key and name of every site, machine and cluster; commands take any as their target."""
     for site in topology.sites:
         yield f"sites.{site.name}", site.name
     if topology.witness:
@@ -39,10 +41,13 @@ def _target_names(topology: Topology) -> Iterator[tuple[str, str]]:
         yield f"clusters.{cluster.name}", cluster.name
         for node in cluster.nodes:
             yield f"clusters.{cluster.name}.nodes.{node.name}", node.name
-        yield from ((f"clusters.{cluster.name}.replicas.{own.name}", own.name) for own in cluster.replicas)
+        yield from (
+            (f"clusters.{cluster.name}.replicas.{replica.name}", replica.name) for replica in cluster.replicas
+        )
 
 
 def _instance_names(topology: Topology) -> Iterator[tuple[str, str]]:
+    """Yield the dotted topology key and the name of every instance."""
     for cluster in topology.clusters:
         for instance in cluster.instances:
             yield instance_key(cluster, instance), instance.name
@@ -91,6 +96,7 @@ def _addresses(topology: Topology) -> Iterator[tuple[str, str, IPv4Address, IPv4
 
 
 def _list_second_addresses(topology: Topology) -> Iterator[tuple[str, str, IPv4Address, IPv4Network]]:
+    """Yield the topology key, machine name, address and subnet of each address on the separate client network."""
     for name, address in collect_second_addresses(topology).items():
         table = f"clusters.{topology.cluster_of(name).name}.nodes.{name}" if topology.is_node(name) else "witness"
         yield from ((f"{table}.client_address", name, address, subnet) for subnet in list_client_subnets(topology))
@@ -177,7 +183,7 @@ def locale_is_there(topology: Topology) -> Iterator[Problem]:
 def _near(word: str, known: frozenset[str]) -> str:
     """Return the name that the user probably meant, whatever the case of its letters; empty where there is none."""
     names = {name.lower(): name for name in sorted(known)}
-    return next((names[one] for one in get_close_matches(word.lower(), names, n=1, cutoff=0.75)), "")
+    return next((names[close] for close in get_close_matches(word.lower(), names, n=1, cutoff=0.75)), "")
 
 
 def _by_city(word: str) -> str:

@@ -7,7 +7,7 @@ from tuchanka.topology.types import Topology
 
 
 def check_monitoring(topology: Topology) -> Iterator[Problem]:
-    """Deployed servers notify someone."""
+    """Yield a warning if a production deployment has no ``[notify]`` table; labs and adopted clusters are exempt."""
     if not topology.environment.is_disposable and not (topology.adopted or topology.notify):
         what = "no one is notified of a failover or an alarm"
         yield Problem("notify", what, "add a receiver to [notify] (docs/how-to/notify.md)", "warning")

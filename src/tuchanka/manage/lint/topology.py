@@ -70,11 +70,10 @@ OF_LABS = (time_zone_is_there, locale_is_there, addresses_are_inside, subnets_fi
 
 
 def lint(topology: Topology) -> tuple[Problem, ...]:
-    """Return every problem: the file's names and addresses first, then cluster by cluster, then the timing rules.
+    """Return the errors and warnings of all checks of a topology, in a fixed order.
 
-    An error means that the lab can't work, or can't survive a fault that it is there to survive; a warning is
-    something the owner should know. Raises TopologyError for an unknown profile or override, like ``usable``,
-    and for a stack that isn't whole.
+    An error means that the deployment can't work, or can't survive a fault that it is meant to survive. Raises
+    ``TopologyError`` for an unknown profile or override, and for a stack whose implementation is incomplete.
     """
     for name in group_clusters_by_stack(topology):
         require_complete_stack(name)
