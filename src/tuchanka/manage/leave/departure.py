@@ -118,7 +118,7 @@ async def plan_departure(servers: Servers, *, keeps_servers: bool) -> Departure:
 
 
 async def _find_reason_to_skip(servers: Servers, name: str) -> str:
-    """Return why ``leave`` must not clean a machine, or ""; raise if a node or the witness does not answer."""
+    """Return why ``tuchanka leave`` skips a machine's uninstallation, or ""; raise for a silent node or witness."""
     topology, machine = servers.topology, servers.machine(name)
     is_witness = topology.machine(name) == topology.witness
     try:
@@ -135,12 +135,15 @@ async def _find_reason_to_skip(servers: Servers, name: str) -> str:
     if is_used_by_others(facts, read_version(servers.folder).deployment, own_authority):
         return SHARED
     for cluster in topology.clusters if is_witness else ():
-        if await handover_of(cluster).list_witnessed(machine) - {own.name for own in topology.clusters}:
+        if await handover_of(cluster).list_witnessed(machine) - {
+            our_cluster.name for our_cluster in topology.clusters
+        }:
             return SHARED
     return "" if facts["record"] or is_witness else CLEAN
 
 
 def _require_passphrase(topology: Topology) -> None:
+    """Raise ``DeploymentError`` unless each backup repository's passphrase file is readable on this computer."""
     for repository, place in topology.archive.repositories.items() if topology.archive else ():
         if place.passphrase_file and not os.access(place.passphrase_file, os.R_OK):
             what = "can't be read, and the nodes are about to lose the archive's passphrase"
@@ -149,11 +152,13 @@ def _require_passphrase(topology: Topology) -> None:
 
 
 def _list_members(topology: Topology) -> set[str]:
+    """Return a label for each machine and instance of a topology, such as "the machine db1"."""
     instances = (f"the instance {instance.name}" for cluster in topology.clusters for instance in cluster.instances)
     return {*(f"the machine {machine.name}" for machine in topology.machines), *instances}
 
 
 def _refuse_unfinished_change(servers: Servers) -> None:
+    """Raise ``DeploymentError`` if an interrupted ``apply`` was adding a machine or an instance."""
     for begun in changes.read_unfinished_topologies(servers):
         if added := _list_members(begun) - _list_members(servers.topology):
             what, hint = f"an unfinished change adds {min(added)}", "complete or undo it with 'tuchanka apply'"
@@ -161,6 +166,7 @@ def _refuse_unfinished_change(servers: Servers) -> None:
 
 
 async def _find_primaries(servers: Servers, cluster: Cluster) -> dict[str, str]:
+    """Return instance → the node of its running primary; raise ``DeploymentError`` unless each has exactly one."""
     primaries = {}
     for instance in cluster.instances:
         nodes = [node for node in instance.nodes if await is_primary(servers, instance, node)]
@@ -173,6 +179,7 @@ async def _find_primaries(servers: Servers, cluster: Cluster) -> dict[str, str]:
 
 
 async def _check_start(servers: Servers, instance: Instance, node: str) -> None:
+    """Raise ``DeploymentError`` if the instance's server on ``node`` would not restart with its configuration."""
     if why := await trial_start.refusal(servers.machine(node), instance.paths):
         what = f"{instance.name} would not start again: {why}"
         raise DeploymentError(what, where=node, hint="correct the configuration", code="configuration-rejected")
@@ -197,7 +204,10 @@ async def depart(servers: Servers, planned: Departure, progress: Progress) -> No
 
 
 def describe_departure(servers: Servers, planned: Departure, progress: Progress) -> Procedure:
-    """Return the procedure of ``leave``, up to the deletion of the state, which holds its record."""
+    """Return the resumable tasks of ``tuchanka leave``: stop the stacks, restart the primaries plainly, uninstall.
+
+    The deletion of the deployment's state is not among them, because that state records their progress.
+    """
     topology, record = servers.topology, planned.record
 
     async def stop() -> None:
@@ -222,6 +232,7 @@ def describe_departure(servers: Servers, planned: Departure, progress: Progress)
 
 
 async def _archive_last_wal(servers: Servers, instance: Instance, node: str, progress: Progress) -> None:
+    """Archive the remaining WAL of an archived instance's primary on ``node``; a failure is only shown as a note."""
     if servers.topology.archive and instance.archive:
         with progress.step("archive", instance.name) as note:
             try:
@@ -247,7 +258,7 @@ async def _stop_stack(servers: Servers, cluster: Cluster, record: Leaving, progr
 
 
 async def _clean_machine(servers: Servers, record: Leaving, name: str, progress: Progress) -> None:
-    """Uninstall tuchanka from a machine, and set its standbys' data aside if their primary stays in service."""
+    """Uninstall tuchanka from a machine, and rename its standbys' data if their primary stays in service."""
     topology, machine = servers.topology, servers.machine(name)
     with progress.step("remove", name):
         # A machine without the record has its packages' files back already.

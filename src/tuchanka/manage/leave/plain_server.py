@@ -51,7 +51,10 @@ class PlainServer:
 
 
 def describe_plain_server(topology: Topology, instance: Instance) -> PlainServer:
-    """Return the server that the instance becomes. A takeover needs a name that is not the instance's own. Pure."""
+    """Return the name, unit and paths of the distribution's ordinary service that replaces an instance. Pure.
+
+    The name ends in "_plain", because a later takeover needs one that differs from the instance's.
+    """
     system, name = system_of(topology), f"{instance.name.replace('-', '_')}_plain"
     config = instance.paths.data if system.has_config_in_data else InstancePaths(instance.postgresql, name).config
     unit = system.server_unit.format(version=instance.postgresql, name=name)
@@ -144,6 +147,10 @@ async def _stage_config(topology: Topology, machine: Node, instance: Instance, s
 
 
 async def _restart(topology: Topology, machine: Node, instance: Instance, server: PlainServer) -> None:
+    """Restart an instance's data under the distribution's unit ``server``, without the cluster's slots and VIPs.
+
+    The script activates the configuration that ``_stage_config`` has written, and finishes even if this command dies.
+    """
     paths, cluster = instance.paths, topology.cluster_with_instance(instance.name)
     names = [
         member.name for member in topology.machines if member != topology.witness and member not in topology.services

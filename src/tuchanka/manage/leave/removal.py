@@ -74,11 +74,13 @@ def list_copies(topology: Topology, machine: str) -> list[Instance]:
 
 
 def describe_installation(topology: Topology, machine: str) -> Installation:
-    """Select from a machine's inventory what is removed. Pure."""
+    """Return the units, files and directories to remove when tuchanka is uninstalled from a machine. Pure."""
     of_system = system_files(topology, topology.machine(machine))
     installed = [path for path in list_installed_files(topology, machine) if path not in of_system]
     state = [owned.path for owned in list_paths(topology, machine) if owned.kind == "state" and not owned.key]
-    own_units = (found[1].replace("@.", "@*.") for found in map(UNIT_FILE.fullmatch, installed) if found)
+    own_units = (
+        unit_match[1].replace("@.", "@*.") for unit_match in map(UNIT_FILE.fullmatch, installed) if unit_match
+    )
     configs = [instance.paths.config for instance in list_copies(topology, machine)]
     parents = {parent for parent in map(parent_of, installed) if "/tuchanka" in parent}
     parents.update(list_drop_in_directories(installed))
@@ -118,22 +120,22 @@ async def remove_installation(topology: Topology, machine: Node) -> None:
                 machine, Aside(instance.name, instance.postgresql, machine.name, 0, instance.paths.found, kind)
             )
     await open_ports(topology, machine, "only", ())
-    found = describe_installation(topology, machine.name)
+    installation = describe_installation(topology, machine.name)
     script = with_variables(
         SCRIPT,
-        units=" ".join(found.units),
-        files=" ".join(found.files),
-        packaged=" ".join(await _find_packaged(topology, machine, found.files)),
-        patterns=" ".join(found.patterns),
-        of_postgres=" ".join(found.of_postgres),
-        parents=" ".join(found.parents),
+        units=" ".join(installation.units),
+        files=" ".join(installation.files),
+        packaged=" ".join(await _find_packaged(topology, machine, installation.files)),
+        patterns=" ".join(installation.patterns),
+        of_postgres=" ".join(installation.of_postgres),
+        parents=" ".join(installation.parents),
         replaced=REPLACED,
         logins=ENDED,
         vips=" ".join(str(vip.address) for instance in copies for vip in instance.vips),
     )
     await run_long(machine, ["sh", "-e"], stdin=script.encode(), what="the removal of tuchanka's files")
     await stop_units(topology, machine)  # without its file, no unit refuses the stop
-    if any(map(is_routes_file, found.files)):
+    if any(map(is_routes_file, installation.files)):
         await machine.run(["sh", "-ec", ACTIVATE_ROUTES, "routes"])
 
 
@@ -143,6 +145,7 @@ async def remove_state(machine: Node) -> None:
 
 
 async def _dismiss_from_stack(topology: Topology, machine: Node) -> None:
+    """Stop the cluster software on a node or the witness, and remove what could start it again; leave PostgreSQL."""
     if topology.is_node(machine.name):
         cluster = topology.cluster_of(machine.name)
         # Without its instances, because the stack would stop their servers.
@@ -157,7 +160,7 @@ async def _dismiss_from_stack(topology: Topology, machine: Node) -> None:
 
 async def _find_packaged(topology: Topology, machine: Node, files: tuple[str, ...]) -> list[str]:
     """Return the files that have replaced a package's file."""
-    kept = await machine.run(["find", REPLACED, "-type", "f", "-printf", "/%P\\n"], check=False)
-    replaced = sorted({*files}.intersection(kept.stdout.splitlines()))
+    originals = await machine.run(["find", REPLACED, "-type", "f", "-printf", "/%P\\n"], check=False)
+    replaced = sorted({*files}.intersection(originals.stdout.splitlines()))
     unpackaged = await machine.run(["sh", "-c", system_of(topology).commands.find_unpackaged, "find", *replaced])
     return [path for path in replaced if path not in unpackaged.stdout.splitlines()]
