@@ -49,7 +49,7 @@ from tuchanka.topology.types import Cluster, Topology
 
 
 def account_files(accounts: Accounts) -> dict[str, File]:
-    """Return path → file of a node; none for a directory and a KDC of the lab.
+    """Return path on a node → file for the user's LDAP password, LDAP CA and Kerberos keytab, where configured.
 
     Raises:
         InputError: a file that the topology names can't be used.
@@ -70,7 +70,7 @@ def account_files(accounts: Accounts) -> dict[str, File]:
 
 
 def archive_secrets(deployment: Deployment, archive: Archive) -> dict[str, File]:
-    """Return path → file of what the topology doesn't say: keys, the passphrase, the user's certificates.
+    """Return path → file of a node's secrets for each backup repository: S3 keys, the passphrase, the user's CA.
 
     Raises:
         InputError: a file that the topology names can't be used.
@@ -83,6 +83,7 @@ def archive_secrets(deployment: Deployment, archive: Archive) -> dict[str, File]
 
 
 def _render_repository_secrets(deployment: Deployment, archive: Archive) -> dict[str, File]:
+    """Return path → file of a pgBackRest repository's secret configuration (passphrase, S3 keys) and its S3 CA."""
     secrets = deployment.secrets().services
     passphrase = password_in(Path(archive.passphrase_file)) if archive.passphrase_file else secrets[PASSPHRASE]
     own_id = read_archive_ids(deployment.folder).default
@@ -118,7 +119,7 @@ for file; do [ ! -e "$file" ] || [ -e "{REPLACED}$file" ] || cp -p --parents "$f
 
 
 async def create(lab: Lab, machine: Machine, _: Note) -> None:
-    """Make the machine known by its name, address and SSH key, from its first boot on, which comes later."""
+    """Write a new lab machine's host name, address and SSH keys to its disk, before its first boot."""
     ensure_keys(lab.folder, lab.topology)
     files = system_files(lab.topology, lab.topology.machine(machine.name))
     files |= ssh_files(lab.folder, lab.topology, machine.name)
@@ -139,7 +140,9 @@ async def install_for_snapshot(lab: Lab, machine: Machine, note: Note) -> None:
 async def install(
     deployment: Deployment, machine: Node, note: Note, instead: Mapping[str, File] | None = None
 ) -> None:
-    """Give a machine that runs no cluster the packages, files and secrets of its role, and some files ``instead``.
+    """Install the packages, files and secrets of its role on a machine that runs no cluster yet.
+
+    ``instead`` maps paths to files that replace the rendered ones. ``note`` gets progress messages.
 
     Raises:
         DeploymentError: the machine's package sources lack a package.
@@ -181,12 +184,13 @@ async def install_packages(topology: Topology, machine: Node, note: Note = lambd
 
 
 async def _adapt_system(topology: Topology, machine: Node) -> None:
+    """Run the distribution's script, if it has one, that gives a machine the directories that tuchanka expects."""
     if script := system_of(topology).commands.adapt:
         await machine.run(["sh", "-ec", script, "adapt"], timeout=PREPARE_S)
 
 
 async def prepare(topology: Topology, machine: Node) -> None:
-    """Do what files can't, once they are in place; safe to repeat, also while the cluster runs."""
+    """Run a machine's setup scripts once its files are installed; safe to repeat, also while the cluster runs."""
     await _adapt_system(topology, machine)
     for script in registry.prepare(topology, machine.name):
         await machine.run(["sh"], stdin=script.encode(), timeout=PREPARE_S)
@@ -209,7 +213,7 @@ def all_secrets(deployment: Deployment, name: str) -> dict[str, File]:
 
 
 def finish(topology: Topology, name: str) -> str:
-    """Return the script for what files can't say: links, owners of folders, and what starts on boot. Pure."""
+    """Return the shell script that ends a machine's installation: time zone, directories, units on boot. Pure."""
     lines = (
         [f"ln -sf /usr/share/zoneinfo/{topology.timezone} /etc/localtime"]
         if topology.environment.owns_machines
@@ -231,7 +235,7 @@ def finish(topology: Topology, name: str) -> str:
 
 
 def service_files(deployment: Deployment, name: str) -> dict[str, File]:
-    """Return path → file of a machine's secrets and certificates for services."""
+    """Return path → file of the secrets and TLS certificates for a machine's optional services, such as proxies."""
     topology = deployment.topology
     files = registry.secret_files(topology, name, deployment.secrets().services) | read_proxy_files(topology, name)
     if needs_authority(topology, name):
@@ -252,7 +256,7 @@ def read_proxy_files(topology: Topology, name: str) -> dict[str, File]:
 
 
 def given_secrets(deployment: Deployment, node: str) -> dict[str, File]:
-    """Return path → file of the secrets that may come from files which the topology names."""
+    """Return path → file of a node's user-supplied secrets: fencing, LDAP, Kerberos, notifications, backups."""
     cluster, archive = deployment.topology.cluster_of(node), deployment.topology.archive
     return (
         blueprint_of(cluster.stack).fencing_files(cluster, node, device_passwords(deployment, cluster))
@@ -263,6 +267,7 @@ def given_secrets(deployment: Deployment, node: str) -> dict[str, File]:
 
 
 def _read_receivers(topology: Topology) -> dict[str, File]:
+    """Return path on a node → file with a notification receiver's URL or token, read from the user's local file."""
     return {
         remote: File(f"{read_receiver_secret(key, Path(local))}\n", mode=0o640, group="postgres")
         for key, local, remote in monitor.list_secret_files(topology)
@@ -278,14 +283,18 @@ def device_passwords(deployment: Deployment, cluster: Cluster) -> dict[str, str]
     devices = cluster.fencing.devices
     virtual = {device.node: deployment.machine(device.node) for device in devices if device.bmc}
     of_bmcs = {node: machine.bmc_password() for node, machine in virtual.items() if isinstance(machine, Bmc)}
-    return of_bmcs | {one.node: password_in(Path(one.password_file)) for one in devices if one.password_file}
+    return of_bmcs | {
+        fence_device.node: password_in(Path(fence_device.password_file))
+        for fence_device in devices
+        if fence_device.password_file
+    }
 
 
 # --- Everything that is rendered of a topology, in one tree
 
 
 def tree(topology: Topology) -> dict[str, str]:
-    """Return relative path → text: ``nodes/NODE/…`` as on the node, ``pcs/CLUSTER/…`` the scripts."""
+    """Return all that a topology renders, as path → text: files in ``nodes/NODE/``, scripts in ``pcs/CLUSTER/``."""
     files = {
         f"nodes/{machine.name}{path}": file.content
         for machine in topology.machines

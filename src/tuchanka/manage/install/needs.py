@@ -30,7 +30,9 @@ def find_hosting_needs(topology: Topology, machine: str) -> tuple[str, ...]:
     if ProxyService().certified(topology, machine):
         # A node has psql, and that package may bring another major version.
         purposes = [
-            own for own in ProxyService().machine_packages() if own != "psql" or not topology.is_node(machine)
+            purpose
+            for purpose in ProxyService().machine_packages()
+            if purpose != "psql" or not topology.is_node(machine)
         ]
         names = system_of(topology).packages.for_services(purposes)
         packages += (*(name.format(topology.versions[-1]) for name in names), "nftables")
@@ -39,7 +41,7 @@ def find_hosting_needs(topology: Topology, machine: str) -> tuple[str, ...]:
 
 
 def find_observer_needs(topology: Topology, machine: str) -> tuple[str, ...]:
-    """Return the packages with which an observer answers the monitors."""
+    """Return the packages that a machine needs if the nodes' monitors fetch its report as an observer; else none."""
     return ("python3",) if is_asked(topology, machine) else ()
 
 

@@ -43,6 +43,7 @@ def lend(file: Path, content: bytes) -> None:
 
 
 def _read(file: Path, hint: str) -> bytes:
+    """Return a local file's bytes, or the substitute that ``lend`` has registered; an error gets the ``hint``."""
     return _BORROWED[file] if file in _BORROWED else read_bytes(file, hint=hint)
 
 
@@ -148,10 +149,10 @@ def _named(lines: list[str]) -> Iterator[tuple[int, str]]:
 def keytab_in(file: Path) -> bytes:
     """Return a keytab file's bytes, or raise ``InputError``. Source: MIT Kerberos, "Keytab file format"."""
     hint = "check the file with 'klist -k FILE'"
-    found = _read(file, hint)
-    if not found.startswith(KEYTAB_BEGINS):
+    content = _read(file, hint)
+    if not content.startswith(KEYTAB_BEGINS):
         raise InputError("is not a keytab", where=str(file), hint=hint, code="invalid-keytab")
-    return found
+    return content
 
 
 def read_required_file(file: Path) -> bytes:
@@ -199,6 +200,7 @@ PROXY_READERS = {"certificate_file": certificates_in, "key_file": read_private_k
 
 
 def _list_proxy_files(topology: Topology) -> Iterator[tuple[str, str, Callable[[Path], object]]]:
+    """Yield the topology key, the path and the validating reader of each TLS file that is configured for a proxy."""
     for cluster in topology.clusters:
         for instance in cluster.instances:
             paths = instance.proxy.tls_files if instance.proxy else {}
@@ -240,7 +242,7 @@ def named_files(topology: Topology) -> Iterator[tuple[str, str, Callable[[Path],
 
 
 def missing_files(topology: Topology) -> set[str]:
-    """Return the paths of the named files that this user can't read, and that aren't borrowed."""
+    """Return the local files named in the topology that this user can't read, and ``lend`` has not substituted."""
     paths = (path for _, path, _ in named_files(topology))
     return {path for path in paths if Path(path) not in _BORROWED and not os.access(path, os.R_OK)}
 

@@ -63,9 +63,9 @@ def check_paths(topology: Topology) -> Iterator[Problem]:
         paths = list_paths(topology, machine.name)
         for chosen in (owned for owned in paths if owned.key):
             rivals[chosen] += (owned for owned in paths if _is_rival(chosen, owned))
-    for chosen, found in rivals.items():
-        if found:
-            yield _describe_conflict(chosen, min(found, key=lambda owned: owned.kind == "reserved"))
+    for chosen, others in rivals.items():
+        if others:
+            yield _describe_conflict(chosen, min(others, key=lambda owned: owned.kind == "reserved"))
 
 
 def refuse_path_conflicts(topology: Topology) -> None:
@@ -84,7 +84,7 @@ def _has_chosen_paths(topology: Topology) -> bool:
 
 
 def _is_rival(chosen: OwnedPath, other: OwnedPath) -> bool:
-    """Say whether a path that the topology has ``chosen`` overlaps ``other``, and is to blame for that conflict."""
+    """Say whether the user's ``chosen`` path overlaps ``other``, in a way that no other check handles."""
     if other == chosen:
         return False
     if other.kind == "required" and (chosen.kind != "required" or _split(chosen.path) == _split(other.path)):
@@ -95,6 +95,7 @@ def _is_rival(chosen: OwnedPath, other: OwnedPath) -> bool:
 
 
 def _split(path: str) -> list[str]:
+    """Return a path's components, with the standard symlinks such as /lib resolved."""
     return resolve_links(path).split("/")
 
 
@@ -106,6 +107,7 @@ def resolve_links(path: str) -> str:
 
 
 def _describe_conflict(chosen: OwnedPath, other: OwnedPath) -> Problem:
+    """Return the error for a user's ``chosen`` path that overlaps ``other``; inside a reserved path, a warning."""
     purpose = other.purpose or "a required file"
     depth = len(_split(chosen.path)) - len(_split(other.path))
     if other.kind == "reserved" and depth > 0:

@@ -7,6 +7,7 @@ from tuchanka.services.node_package import CHOOSE_PYTHON, HOME, LINK, read_node_
 
 
 def _hash_package() -> str:
+    """Return a short hash of the files of tuchanka's package for the nodes, which names its version there."""
     return digest("".join(f"{path}\0{file.content}\0" for path, file in render_package().items()))[:16]
 
 

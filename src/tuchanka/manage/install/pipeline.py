@@ -21,14 +21,14 @@ from tuchanka.topology.types import Cluster
 
 
 async def make_image(lab: Lab, progress: Progress) -> None:
-    """Make the image and the lab's network."""
+    """Build the OS image of the lab's machines, and set up the lab's network."""
     with progress.step("image") as note:
         await lab.provider.make_image(note)
     await lab.provider.prepare()
 
 
 async def must_boot(lab: Lab, machines: Iterable[Machine], progress: Progress) -> None:
-    """Build the image if one of the machines is off and it isn't there: another version may have made the lab."""
+    """Build the lab's OS image if it is missing, as after a tuchanka update, and one of the machines is off."""
     if all_there(lab.provider.recipes):
         return
     if any([await machine.power_state() == "off" for machine in machines]):
@@ -36,13 +36,13 @@ async def must_boot(lab: Lab, machines: Iterable[Machine], progress: Progress) -
 
 
 async def create(lab: Lab, chosen: tuple[Cluster, ...], progress: Progress) -> None:
-    """Bring every machine of the clusters, and the witness, to the stage ``create``."""
+    """Create the lab's machines for the ``chosen`` clusters, and the witness, without installing their software."""
     await make_image(lab, progress)
     await _each_machine(lab, lab.machines_of(chosen), progress, "create", machines.create)
 
 
 async def install(lab: Lab, chosen: tuple[Cluster, ...], progress: Progress) -> None:
-    """Bring every machine of the clusters, and the witness, to the stage ``install``.
+    """Create the lab's machines for the ``chosen`` clusters, and the witness, and install their software.
 
     Raises:
         InputError: a file that the topology names can't be used; nothing has been made then.
@@ -54,14 +54,14 @@ async def install(lab: Lab, chosen: tuple[Cluster, ...], progress: Progress) -> 
 
 
 async def setup(lab: Lab, chosen: tuple[Cluster, ...], progress: Progress) -> None:
-    """Bring the clusters to the stage ``setup``: everything is there, nothing is started."""
+    """Create, install and configure the ``chosen`` clusters of a lab, as far as not done yet; start no cluster."""
     fresh = [machine.name for machine in lab.machines_of(chosen) if "install" not in lab.stages(machine.name)]
     await install(lab, chosen, progress)
     await together(*(_setup(lab, cluster, fresh, progress) for cluster in chosen))
 
 
 async def make_machines(lab: Lab, names: Iterable[str], progress: Progress) -> None:
-    """Bring these machines to the stage ``install``."""
+    """Create the named lab machines and install their software, unless done; snapshot each after both stages."""
     chosen = [lab.machine(name) for name in names]
     await make_image(lab, progress)
     await _each_machine(lab, chosen, progress, "create", machines.create)
@@ -88,7 +88,10 @@ async def _each_machine(
 
 
 async def _setup(lab: Lab, cluster: Cluster, fresh: Collection[str], progress: Progress) -> None:
-    """Do the stage, on nodes as ``install`` has left them; the ``fresh`` ones are so, and may still be on."""
+    """Configure a lab's cluster without starting it, and snapshot its nodes as the stage ``setup``, unless done.
+
+    Each node is first reverted to its ``install`` snapshot, except the ``fresh`` ones, which were just installed.
+    """
     nodes = lab.nodes(cluster)
     if all("setup" in lab.stages(node.name) for node in nodes):
         return
@@ -104,14 +107,17 @@ async def _setup(lab: Lab, cluster: Cluster, fresh: Collection[str], progress: P
 
 
 async def _end(lab: Lab, machine: Machine, stage: str) -> None:
-    """Keep the machine as the stage has left it, and write down that it has."""
+    """Snapshot a lab's machine under the name of a build ``stage``, and record that stage as completed."""
     stamp_folder(lab.path)
     await machine.snapshot(stage)
     lab.keep_stages(machine.name, (*lab.stages(machine.name), stage))
 
 
 async def go_back(lab: Lab, machine: Machine, name: str | None) -> None:
-    """Switch the machine off and roll it back (``None``: to its empty disk)."""
+    """Power a lab's machine off and revert it to the snapshot ``name``, or with None to its empty disk.
+
+    Also records that it has lost its later build stages, and may lack rotated secrets.
+    """
     await machine.power_off()
     snapshots = machine.snapshots()
     if name is None or name in snapshots:
@@ -123,26 +129,29 @@ async def go_back(lab: Lab, machine: Machine, name: str | None) -> None:
 
 
 def made_later(lab: Lab, name: str) -> tuple[Cluster, ...]:
-    """Return the clusters that are made and had no machine when the snapshot was taken: they stay as they are.
+    """Return the lab's clusters that were created after the snapshot ``name``, which a rollback leaves alone.
 
-    None, where no cluster has it on all nodes.
+    Empty if ``name`` is a build stage, or if no cluster has that snapshot on all its nodes.
     """
     if name in STAGES:
         return ()
     made = [cluster for cluster in lab.topology.clusters if any(lab.made(node.name) for node in cluster.nodes)]
-    having = {one.name: [name in node.snapshots() for node in lab.nodes(one)] for one in made}
-    return tuple(one for one in made if not any(having[one.name])) if any(map(all, having.values())) else ()
+    has_snapshot = {created.name: [name in node.snapshots() for node in lab.nodes(created)] for created in made}
+    return (
+        tuple(created for created in made if not any(has_snapshot[created.name]))
+        if any(map(all, has_snapshot.values()))
+        else ()
+    )
 
 
 def rollback_targets(lab: Lab, name: str) -> dict[str, str]:
-    """Return machine → the snapshot that it goes back to; machines that aren't made are left out.
+    """Return machine → the snapshot that it reverts to when the lab is rolled back to the snapshot ``name``.
 
-    A machine that ends before a stage (the witness has no ``setup``) goes back to the last stage it has. Clusters
-    that were made after the snapshot stay, and with them the witness, which keeps nothing of a cluster's.
+    A machine that lacks a build stage (the witness has no ``setup``) reverts to its last one. Left out are machines
+    that don't exist yet, and clusters created after the snapshot, with the witness, which stores nothing of theirs.
 
-    Raises:
-        UnknownName: no machine, or not every machine of then, has it.
-        DeploymentError: a cluster that was made later couldn't do without what goes back.
+    Raises ``UnknownName`` if a machine lacks the snapshot, and ``DeploymentError`` if the rollback would harm a
+    cluster that was created later.
     """
     later = made_later(lab, name)
     if later:
@@ -151,23 +160,25 @@ def rollback_targets(lab: Lab, name: str) -> dict[str, str]:
     if later and lab.topology.witness:
         staying.add(lab.topology.witness.name)
     made = [machine for machine in _list_made(lab) if machine.name not in staying]
-    found = {machine.name: target(machine, name) for machine in made}
-    targets = {machine: snapshot for machine, snapshot in found.items() if snapshot is not None}
+    candidates = {machine.name: target(machine, name) for machine in made}
+    targets = {machine: snapshot for machine, snapshot in candidates.items() if snapshot is not None}
     if len(targets) < len(made) or name not in targets.values():
-        anywhere = {one for machine in made for one in machine.snapshots()}
+        anywhere = {snapshot_name for machine in made for snapshot_name in machine.snapshots()}
         everywhere = set.intersection(*(set(machine.snapshots()) for machine in made)) if made else set()
         raise UnknownName(
-            "snapshot", name, [one for one in STAGES if one in anywhere] + sorted(everywhere - {*STAGES})
+            "snapshot",
+            name,
+            [snapshot_name for snapshot_name in STAGES if snapshot_name in anywhere] + sorted(everywhere - {*STAGES}),
         )
     return targets
 
 
 def _must_do_without(lab: Lab, name: str, later: Iterable[Cluster]) -> None:
-    """Refuse to go back where that takes something from the clusters that stay."""
+    """Raise ``DeploymentError`` if a rollback to the snapshot ``name`` would harm the clusters created ``later``."""
     names = ", ".join(cluster.name for cluster in later)
     shared = [machine.name for machine in lab.topology.services if lab.made(machine.name)]
     before = topology_at(lab.folder, name)
-    changed = before is not None and any(before.cluster(one.name) != one for one in later)
+    changed = before is not None and any(before.cluster(newer.name) != newer for newer in later)
     if shared or changed:
         why = f"{', '.join(shared)} would lose its data for that cluster" if shared else "it has been upgraded since"
         what = f"{names} was created after the snapshot {name!r}, and {why}"
@@ -186,11 +197,9 @@ async def roll_back(lab: Lab, targets: Mapping[str, str | None], progress: Progr
 
 
 def refuse_taken(lab: Lab, name: str) -> list[Machine]:
-    """Return the machines that are made, if none of them has a snapshot of that name.
+    """Check that ``name`` is free for a new snapshot, and return the lab's existing machines.
 
-    Raises:
-        DeploymentError: there is none yet.
-        InputError: one has.
+    Raises ``InputError`` if the name is taken, and ``DeploymentError`` if the lab has no machines yet.
     """
     made = _list_made(lab)
     if not made:
@@ -204,15 +213,15 @@ def refuse_taken(lab: Lab, name: str) -> list[Machine]:
 
 
 async def take_snapshot(lab: Lab, name: str, progress: Progress) -> None:
-    """Stop clusters and machines in good order, keep every machine, and bring back what ran.
+    """Shut a lab's clusters and machines down, snapshot each machine as ``name``, and restart what was running.
 
     Raises:
         InputError: a machine has a snapshot of that name; nothing has been changed.
     """
-    made = refuse_taken(lab, name)
+    created = refuse_taken(lab, name)
     states = [await stack_of(cluster).observe(lab, cluster) for cluster in lab.topology.clusters]
     running = [lab.topology.cluster(state.name) for state in states if state.running or state.unseen]
-    on = {machine.name: machine for machine in made if await machine.power_state() == "on"}
+    on = {machine.name: machine for machine in created if await machine.power_state() == "on"}
     for cluster in running:
         with progress.step("stop", cluster.name):
             await stack_of(cluster).stop(lab, cluster, [on[one.name] for one in cluster.nodes if one.name in on])
@@ -222,7 +231,7 @@ async def take_snapshot(lab: Lab, name: str, progress: Progress) -> None:
             await machine.shut_down()
             await machine.snapshot(name)
 
-    await together(*(one(machine) for machine in made))
+    await together(*(one(machine) for machine in created))
     await together(*map(make_ready, on.values()))
     for cluster in running:
         with progress.step("start", cluster.name) as note:
@@ -230,11 +239,15 @@ async def take_snapshot(lab: Lab, name: str, progress: Progress) -> None:
 
 
 def _list_made(lab: Lab) -> list[Machine]:
+    """Return the lab's machines that have been created."""
     return [lab.machine(machine.name) for machine in lab.topology.machines if lab.made(machine.name)]
 
 
 def target(machine: Machine, name: str) -> str | None:
-    """Return the snapshot of the machine that stands for ``name``."""
+    """Return the snapshot to which a machine reverts for ``name``, or None if it has none.
+
+    If ``name`` is a build stage (create, install, setup) that the machine lacks, that is its latest earlier stage.
+    """
     if name in machine.snapshots():
         return name
     if name in STAGES:
@@ -247,7 +260,7 @@ def target(machine: Machine, name: str) -> str | None:
 
 
 async def snapshot_running(lab: Lab, name: str, progress: Progress) -> None:
-    """Keep every machine as it is now; those that are on notice nothing but a jump of the time.
+    """Snapshot all of a lab's machines with their memory; running ones are paused, and notice only a time jump.
 
     Raises:
         InputError: the lab's machines can't be kept so, or have a snapshot of that name; nothing has been changed.
@@ -268,6 +281,7 @@ async def snapshot_running(lab: Lab, name: str, progress: Progress) -> None:
 
 
 async def _keep_running(machine: Machine, name: str, *, running: bool) -> None:
+    """Snapshot a machine as ``name``, including its memory if it is ``running`` and its provider can do that."""
     if running and isinstance(machine, RunningSnapshots):
         await machine.save(name)
     else:
@@ -275,26 +289,26 @@ async def _keep_running(machine: Machine, name: str, *, running: bool) -> None:
 
 
 async def go_on_running(lab: Lab, targets: dict[str, str], progress: Progress) -> None:
-    """Let the machines that were rolled back go on, where they were kept running.
+    """After a rollback, resume the machines whose snapshot includes their memory, and correct their clocks.
 
     ``targets`` maps a machine to its snapshot.
     """
-    found = {name: lab.machine(name) for name in targets}
-    kept = [
+    reverted = {name: lab.machine(name) for name in targets}
+    resumable = [
         machine
-        for name, machine in found.items()
+        for name, machine in reverted.items()
         if isinstance(machine, RunningSnapshots) and targets[name] in machine.saved()
     ]
-    if not kept:
+    if not resumable:
         return
     with progress.step("go on", lab.topology.name):
-        await together(*(machine.restore() for machine in kept))
-        await together(*(machine.resume() for machine in kept))
-        await together(*map(_set_clock, kept))
+        await together(*(machine.restore() for machine in resumable))
+        await together(*(machine.resume() for machine in resumable))
+        await together(*map(_set_clock, resumable))
 
 
 async def _set_clock(machine: Machine) -> None:
-    """Tell it the time that has passed."""
+    """Set a resumed machine's clock to the host's time, if it has a clock of its own."""
     if isinstance(machine, OwnClock):
         await machine.step_clock(0)
         await machine.correct_clock()

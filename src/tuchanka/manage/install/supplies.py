@@ -96,6 +96,7 @@ async def _lacks_paf(topology: Topology, machine: Node) -> bool:
 
 
 async def _find_uninstalled(topology: Topology, machine: Node, packages: Collection[str]) -> tuple[str, ...]:
+    """Return those of the packages that are not installed on the machine."""
     if not packages:
         return ()
     return (
@@ -106,7 +107,10 @@ async def _find_uninstalled(topology: Topology, machine: Node, packages: Collect
 
 
 async def _has_file(machine: Node, path: str, local: Path) -> bool:
-    """Have the machine compare the file, so that the hash of a secret is not logged."""
+    """Say whether ``path`` on the machine equals the ``local`` file, and postgres can read or execute it as needed.
+
+    The machine does the comparison, so that the hash of a secret is not logged.
+    """
     line = f"{hashlib.sha256(read_required_file(local)).hexdigest()}  {path}\n"
     script = 'sha256sum --check --status && test "$1" "$2"'
     argv = ["sh", "-c", script, "compare", "-x" if os.access(local, os.X_OK) else "-r", path]
@@ -135,6 +139,7 @@ async def carry_hosting_packages(deployment: Deployment, machine: Node) -> None:
 
 
 async def _add_packages(deployment: Deployment, machine: Node, packages: Collection[str]) -> None:
+    """Install those of the packages that a machine lacks; without a package mirror, this host downloads them."""
     topology = deployment.topology
     if missing := await _find_uninstalled(topology, machine, packages):
         if topology.environment.has_mirror:
@@ -145,6 +150,7 @@ async def _add_packages(deployment: Deployment, machine: Node, packages: Collect
 
 
 async def _generate_locales(deployment: Deployment, machine: Node, names: Sequence[str]) -> None:
+    """Install the locale sources on a machine, and compile the named locales with localedef."""
     if names:
         await _add_packages(deployment, machine, [system_of(deployment.topology).packages.locales])
     for name in names:
@@ -174,7 +180,7 @@ async def _copy_file(source: Node, target: Node, path: str) -> None:
 
 
 def _list_inherited_certificates(instance: Instance) -> list[Dependency]:
-    """Return the single server's certificates and keys outside its data directory; all nodes share them."""
+    """Return the TLS files that an instance kept from the server it took over, if outside its data directory."""
     settings = instance.inherited.settings if instance.inherited else {}
     paths = {settings.get(name, ""): name for name in CERTIFICATE_FILES}
     return [
@@ -199,29 +205,49 @@ async def _find_source(deployment: Deployment, instance: Instance, nodes: Iterab
 
 
 def _list_wanted(instance: Instance, inventory: Inventory) -> list[Dependency]:
-    """Return what another node has and uses, except for the files of values that the instance does not set."""
+    """Return the dependencies in another node's ``inventory`` that a joining node needs, too.
+
+    The files of parameters such as archive_command are left out unless the instance sets them, because the
+    installation brings them.
+    """
     return [
-        own
-        for own in inventory.dependencies
-        if own.path and (own.user not in OF_SERVICES or own.name in instance.settings.get(own.user, ""))
+        dependency
+        for dependency in inventory.dependencies
+        if dependency.path
+        and (dependency.user not in OF_SERVICES or dependency.name in instance.settings.get(dependency.user, ""))
     ]
 
 
 async def check_joining_node(deployment: Deployment, instance: Instance, node: str, others: Sequence[str]) -> None:
-    """Refuse a node, which may be bare, that lacks something that ``supply_joining_node`` can't give it."""
+    """Raise if a joining node lacks an extension, library or file that can't be installed or copied for it.
+
+    The instance's servers on the nodes ``others`` show what is needed. The node may have nothing installed yet.
+    """
     topology, machine = deployment.topology, deployment.machine(node)
     source, inventory = await _find_source(deployment, instance, others)
-    coming = {*list_required(topology, node).files, *(own.path for own in _list_inherited_certificates(instance))}
-    wanted = [own for own in _list_wanted(instance, inventory) if own.path not in coming]
+    coming = {
+        *list_required(topology, node).files,
+        *(dependency.path for dependency in _list_inherited_certificates(instance)),
+    }
+    wanted = [dependency for dependency in _list_wanted(instance, inventory) if dependency.path not in coming]
     if lacking := await find_lacking(machine, instance, wanted, user=None):
         packages = await find_packages(system_of(deployment.topology), deployment.machine(source), lacking)
-        refuse_lacking(node, (own for own in lacking if own.kind not in SUPPLIED and not packages.get(own.path)))
+        refuse_lacking(
+            node,
+            (
+                dependency
+                for dependency in lacking
+                if dependency.kind not in SUPPLIED and not packages.get(dependency.path)
+            ),
+        )
         if topology.environment.has_mirror:
             await system_of(topology).installer.find_missing(machine, sorted({*packages.values()} - {""}))
 
 
 async def supply_joining_node(deployment: Deployment, instance: Instance, node: str, others: Sequence[str]) -> str:
-    """Give an installed node what the copies on the ``others`` use; return why that may be incomplete, if it may.
+    """Give a joining node the extensions, locales and files that the instance uses on the nodes ``others``.
+
+    Returns why the list of those dependencies may be incomplete, or "".
 
     Raises:
         DeploymentError: the node still lacks something.
@@ -237,7 +263,7 @@ async def supply_joining_node(deployment: Deployment, instance: Instance, node: 
 
 
 async def supply_outside_server(deployment: Deployment, instance: Instance, machine: Node) -> None:
-    """Give an outside server the instance's extensions, locales and dictionaries, but no other files."""
+    """Give a server outside the deployment the instance's extensions, locales and dictionaries; no other files."""
     required = list_required(deployment.topology, instance.home)
     await _add_packages(deployment, machine, required.packages)
     name, inventory = await _find_source(deployment, instance, instance.nodes)
