@@ -113,6 +113,7 @@ def name_machines(servers: Sequence[ServerFacts], cluster: str) -> list[str]:
 
 
 def _choose_port(nodes: Sequence[ServerFacts], option: str | None, ask: Ask) -> int:
+    """Return the new instance's port: the ``--port`` option, else 5432; ask if PostgreSQL already uses 5432."""
     owners = {port: node.host for node in reversed(nodes) for port in node.postgres_ports}
     if option is None and USUAL_PORT not in owners:
         return USUAL_PORT
@@ -131,7 +132,7 @@ def _choose_port(nodes: Sequence[ServerFacts], option: str | None, ask: Ask) -> 
 
 
 def _find_vip_subnet(first: Attachment, second: Attachment) -> IPv4Network | None:
-    """Return the subnet in which an address can move between two nodes."""
+    """Return the subnet in which a VIP can move between two nodes, preferably the clients'; None if there is none."""
     if first.client:
         return first.client.subnet
     return first.subnet if second.address in first.local.interface.network else None
@@ -140,6 +141,7 @@ def _find_vip_subnet(first: Attachment, second: Attachment) -> IPv4Network | Non
 def _choose_vip(
     servers: Sequence[ServerFacts], attachments: Sequence[Attachment], option: str | None, ask: Ask
 ) -> IPv4Address | None:
+    """Return the primary's VIP from the ``--vip`` option or by asking; None for "none", or if no VIP can move."""
     subnet = _find_vip_subnet(*attachments[:2])
     if subnet is None and option is None:
         return None
@@ -150,6 +152,7 @@ def _choose_vip(
 
 
 def _parse_vip(servers: Sequence[ServerFacts], subnet: IPv4Network | None, text: str) -> IPv4Address | None:
+    """Parse a VIP, or "none" as None; raise ``ValueError`` unless it is in ``subnet``, and no server's address."""
     if text.lower() == "none":
         return None
     vip = parse_interface(text).ip
@@ -164,6 +167,10 @@ def _parse_vip(servers: Sequence[ServerFacts], subnet: IPv4Network | None, text:
 
 
 def _choose_sites(names: Sequence[str], choices: Choices, ask: Ask, *, is_routed: bool) -> list[str]:
+    """Return the site of each of the three servers, from ``--sites`` or by asking.
+
+    ``is_routed``: the two nodes are in different subnets, and so need different sites.
+    """
     taken = [*names, choices.name]
     return Question(
         "a site is what can fail as a whole, such as a data centre or a rack",
@@ -175,6 +182,10 @@ def _choose_sites(names: Sequence[str], choices: Choices, ask: Ask, *, is_routed
 
 
 def _parse_sites(taken: Collection[str], text: str, *, is_routed: bool) -> list[str]:
+    """Parse three site names, none of them ``taken``, or raise ``ValueError``.
+
+    ``is_routed``: the two nodes are in different subnets, and so need different sites.
+    """
     sites = text.lower().replace(",", " ").split()
     if len(sites) != 3:
         raise ValueError("does not name one site for each of the three servers")
@@ -246,6 +257,7 @@ def _choose_second_repository(witness: str, option: str | None, ask: Ask) -> dic
 
 
 def _list_warnings(members: Sequence[Member]) -> Iterator[str]:
+    """Yield ``init``'s warnings about two nodes and a witness: no VIP, DHCP, NAT, or an existing PostgreSQL."""
     if _find_vip_subnet(members[0].attachment, members[1].attachment) is None:
         yield "no VIP can cross the router between the nodes, so clients list both; see docs/how-to/endpoints.md"
     for member in members:

@@ -55,6 +55,10 @@ async def read_servers(hosts: Sequence[str], config: str | None) -> Sequence[Ser
 
 
 async def _read_server(host: str, config: str | None) -> ServerFacts:
+    """Read a server's name, OS, addresses and PostgreSQL ports by SSH; raise ``DeploymentError`` if it is unfit.
+
+    ``config`` is the path of an SSH configuration file.
+    """
     machine = server(host, host, config)
     release = await read_release(machine)
     for obstacle in systems.check_prerequisites(host, release):
