@@ -52,7 +52,10 @@ class Transition:
         )
 
     def narrow_with(self, machine: str, instance: str = "") -> Lab | Servers:
-        """Return the stable part of the deployment, plus a machine or a copy that is being removed."""
+        """Return the deployment cut down to what the topology change keeps, plus a ``machine`` that it removes.
+
+        With ``instance``, only that instance's server on the machine may be what is removed.
+        """
         former = self.find_last_with(machine, instance)[1].topology
         return with_topology(
             self.deployment,

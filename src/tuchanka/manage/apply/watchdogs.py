@@ -48,7 +48,7 @@ class Survey:
 
     @property
     def measurable(self) -> tuple[str, ...]:
-        """The servers that have no data yet, and a watchdog that is worth measuring."""
+        """The names of the new servers, still without data, whose watchdog's reset time is worth measuring."""
         instances = (instance for cluster in self.topology.clusters for instance in cluster.instances)
         sources = {node for instance in instances for node in (instance.data_from, *locate_own_configs(instance))}
         empty = {*self.plan.bare} - sources
@@ -75,10 +75,11 @@ async def plan_with_watchdogs(
     take_over: bool = False,
     measure: bool = False,
 ) -> Survey:
-    """Make the plan, on servers with the timeouts that their watchdogs need; ``text`` is the topology's file.
+    """Plan ``apply`` of ``topology``, whose file has ``text``, with the timeouts that the servers' watchdogs need.
 
     The timeouts stay as they are with ``postpone``, and where changing them would block the rest of the plan.
-    ``measure``: new servers are about to be measured, so an earlier failure is no obstacle.
+    ``take_over`` overwrites manual changes. ``measure``: new servers' watchdogs are about to be measured, so an
+    earlier failure is no obstacle.
     """
     survey, silences = await both(
         _plan_clusters(deployment, topology, postpone=postpone, take_over=take_over, measure=measure),
@@ -93,7 +94,11 @@ async def plan_with_watchdogs(
 async def _plan_clusters(
     deployment: Lab | Servers, topology: Topology, *, postpone: bool, take_over: bool, measure: bool
 ) -> Survey:
-    """Plan everything but the replicas: systems, takeovers, and the timeouts that the servers' watchdogs need."""
+    """Plan ``apply`` for all but the replicas, with the timeouts that the servers' watchdog devices need.
+
+    ``postpone`` keeps the present timeouts, and ``take_over`` overwrites manual changes. ``measure``: new servers'
+    watchdogs are about to be measured, so an earlier failed measurement is no obstacle.
+    """
     if isinstance(deployment, Lab):
         plan = await plan_deployment(deployment, topology)
         return Survey(topology, await outside_replicas.add_obstacles(deployment, topology, plan, take_over=take_over))

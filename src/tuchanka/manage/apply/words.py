@@ -81,6 +81,7 @@ def describe_plan(plan: Plan, topology: Topology) -> Iterator[str]:
 
 
 def _describe_former_owner(owner: FormerOwner) -> Iterator[str]:
+    """Yield the plan's lines about a machine that is taken over from another deployment."""
     yield f"{owner.machine}: is taken over from another deployment"
     yield f"  {owner.doubt or 'the servers of this topology have replaced all its nodes'}"
     yield "  its services are stopped, and its files are moved aside"
@@ -90,12 +91,14 @@ def _describe_former_owner(owner: FormerOwner) -> Iterator[str]:
 
 
 def _describe_takeover(takeover: Takeover) -> Iterator[str]:
+    """Yield the plan's lines about the takeover of an existing PostgreSQL server: what stays, and what changes."""
     yield f"{takeover.instance}: takes over the server {takeover.server} on {takeover.node}"
     yield from ("  what stays", *(f"    {line}" for line in takeover.kept))
     yield from ("  what changes with the restart", *(f"    {line}" for line in takeover.changed), "")
 
 
 def _describe_sizings(sizing: Sizing) -> Iterator[str]:
+    """Yield the plan's lines with the PostgreSQL settings that are derived for an instance, applied or suggested."""
     if sizing.is_applied:
         yield f"{sizing.instance}: settings for {sizing.basis}"
         yield "  to override a value, add it to the instance's settings"
@@ -108,6 +111,7 @@ def _describe_sizings(sizing: Sizing) -> Iterator[str]:
 
 
 def _describe_versions(plan: Plan) -> Iterator[str]:
+    """Yield the plan's lines that name the tuchanka version on the machines, and this computer's if it differs."""
     alike: dict[Stamp, list[str]] = {}
     for machine, stamp in plan.stamps.items():
         alike.setdefault(stamp, []).append(machine)
@@ -171,7 +175,7 @@ def _describe_outage(
 
 
 def _guess_downtime(plan: Plan, differences: Sequence[Difference], cluster: Cluster) -> Iterator[Downtime]:
-    """Yield why the removal of differences for which there are no steps would interrupt the writes."""
+    """Yield the causes of write downtime that fixing these differences would bring, for a plan that has no steps."""
     for difference in differences:
         is_on_primary = difference.where == plan.primaries.get(difference.instance)
         if is_on_primary and difference.subject in AT_LEAST and difference.direction < 0:
