@@ -14,7 +14,7 @@ ASK_S = 15.0
 
 
 async def read_recoveries(deployment: Deployment, instance: Instance) -> dict[str, CrashRecovery | None]:
-    """Return node → prediction, which is ``None`` for a server that does not answer."""
+    """Return node → the WAL and time that a crash recovery would need now; None for a server that does not answer."""
     paths = instance.paths
     psql = command(instance.port, programs=paths.programs, sockets=paths.sockets)
     statements = "".join(f"{together({name: sql})};" for name, sql in QUESTIONS.items()).encode()

@@ -36,13 +36,12 @@ async def running(
     what: str,
     end_s: float = STOP_S,
 ) -> AsyncIterator[asyncio.Task[None]]:
-    """Keep ``python -m MODULE`` running inside the block; ``sink`` gets every event. It is waited for at the exit.
+    """Run ``python -m MODULE`` in the deployment's network during the block, and pass its events to ``sink``.
 
-    ``config`` is the argument of its work, ``what`` its name in an error, ``end_s`` how long its end may take. The
-    task given is done when the process has ended by itself (its duration is over, or it failed).
+    ``config`` is pickled to its stdin, and ``what`` names it in errors. The yielded task is done if the process ends
+    by itself. At the block's end the process is told to stop, and killed after ``end_s`` seconds.
 
-    Raises:
-        HostError: the process ended with an error.
+    Raises ``HostError`` if the process ends with an error.
     """
     process = await asyncio.create_subprocess_exec(
         *deployment.inside([sys.executable, "-m", module]),
@@ -74,7 +73,10 @@ async def running(
 
 
 async def _stop(process: asyncio.subprocess.Process, reading: asyncio.Task[None], end_s: float) -> tuple[int, str]:
-    """End the process, hand on its last events, and return its status and what it complained about."""
+    """Stop a child process, killing it after ``end_s``, and return its exit status and stderr.
+
+    ``reading`` is the task that forwards its stdout; it is awaited, so that no event is lost.
+    """
     # The end of its input ends it. A signal would not do: sending one asks first whether the process has ended, and
     # so can take its exit status away from asyncio, which then makes up another one (255).
     _stream(process.stdin).close()
@@ -107,9 +109,9 @@ def configure(
     rate: float | None = None,
     duration_s: float | None = None,
 ) -> Config:
-    """Return the recorder's configuration for these instances, with a run name of its own.
+    """Return the configuration of the heartbeat (the test client) for these instances, with a new run ID.
 
-    ``rate`` is in beats a second, by default the topology's.
+    ``rate`` is in writes per second, by default the topology's. Without ``duration_s`` it runs until it is stopped.
     """
     password = deployment.secrets().services[PASSWORD]
     return Config(
@@ -143,10 +145,10 @@ def configure(
 async def recording(
     deployment: Deployment, config: Config, sink: Callable[[Event], None]
 ) -> AsyncIterator[asyncio.Task[None]]:
-    """Keep a recorder running inside the block, see ``running``; ``sink`` gets every event.
+    """Run the heartbeat, a client that sends test writes and reads, during the block; ``sink`` gets its events.
 
-    Raises:
-        NoWay: it couldn't reach the servers.
+    Where the servers can't be reached directly, their ports are forwarded by SSH; ``NoWay`` is raised if that fails.
+    The yielded task is done if the client's process ends by itself.
     """
     async with AsyncExitStack() as ways:
         instances = []
@@ -157,14 +159,14 @@ async def recording(
                 *(reader.address for reader in instance.readers),
             )
             addresses += tuple(probe.address for probe in instance.probes)
-            near, port = await ways.enter_async_context(deployment.way_to(cluster, addresses, instance.port))
-            readers = tuple(replace(reader, address=near[reader.address]) for reader in instance.readers)
-            probes = tuple(replace(probe, address=near[probe.address]) for probe in instance.probes)
+            local_address, port = await ways.enter_async_context(deployment.way_to(cluster, addresses, instance.port))
+            readers = tuple(replace(reader, address=local_address[reader.address]) for reader in instance.readers)
+            probes = tuple(replace(probe, address=local_address[probe.address]) for probe in instance.probes)
             proxy_port = 0
             if instance.proxy_port:
                 way = deployment.way_to(cluster, instance.hosts, instance.proxy_port)
-                near, proxy_port = await ways.enter_async_context(way)
-            primary = ",".join(near[host] for host in instance.hosts)
+                local_address, proxy_port = await ways.enter_async_context(way)
+            primary = ",".join(local_address[host] for host in instance.hosts)
             instances.append(
                 replace(instance, port=port, proxy_port=proxy_port, primary=primary, readers=readers, probes=probes)
             )
