@@ -47,7 +47,7 @@ class Deployment(ABC):
 
     @abstractmethod
     def machine(self, name: str) -> Node:
-        """Return the machine called ``name``, if the topology has it."""
+        """Return the machine called ``name``; raise ``UnknownName`` if the topology has no such machine."""
 
     def nodes(self, cluster: Cluster) -> tuple[Node, ...]:
         """Return the machines of a cluster."""
@@ -106,7 +106,7 @@ class Lab(Deployment):
         return replace(self, topology=topology)
 
     def machine(self, name: str) -> Machine:
-        """Return the machine called ``name``, if the topology has it."""
+        """Return the machine called ``name``; raise ``UnknownName`` if the topology has no such machine."""
         return self.provider.machine(self.topology.machine(name).name)
 
     def nodes(self, cluster: Cluster) -> tuple[Machine, ...]:

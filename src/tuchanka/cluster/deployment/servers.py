@@ -56,7 +56,7 @@ class Servers(Deployment):
         return replace(self, topology=topology)
 
     def machine(self, name: str) -> Node:
-        """Return the server called ``name``, if the topology has it."""
+        """Return the server called ``name``; raise ``UnknownName`` if the topology has no such machine."""
         server = server_of(self.topology, self.topology.machine(name).name)
         return GuardedServer(server, self.hold) if self.hold else server
 

@@ -71,7 +71,10 @@ async def _read_server(host: str, config: str | None) -> ServerFacts:
 
 
 async def find_obstacles(topology: Topology, releases: dict[str, Release]) -> list[Problem]:
-    """Return why ``apply`` would refuse the servers. Packages and firewalls can't be tested without a change."""
+    """Return why ``apply`` would refuse the servers of a topology that has one cluster with one instance.
+
+    ``releases`` has each server's operating system. Packages and firewalls can't be tested without a change.
+    """
     (cluster,) = topology.clusters
     (instance,) = cluster.instances
     topology = replace(topology, family=releases[instance.home].family or topology.family)

@@ -42,6 +42,7 @@ def status(
 
 class _StatusOutput(Output):
     def __init__(self, options: Globals, *, is_fresh: bool) -> None:
+        """Unless ``is_fresh`` demands new probes, an earlier result of the probes may be shown, with its age."""
         self.options, self.shows_age = options, not is_fresh
 
     def reword(self, problem: str) -> str:

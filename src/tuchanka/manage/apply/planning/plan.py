@@ -115,7 +115,10 @@ def _add_reverts(deployment: Deployment, topology: Topology, plan: Plan) -> Plan
 async def _add_lacks(
     desired: Deployment, earlier: Sequence[Topology], observed: Mapping[str, Observed], plan: Plan
 ) -> Plan:
-    """Return the plan with the requirements, data and certificates that the observed machines lack."""
+    """Return the plan with the requirements, data and certificates that the observed machines lack.
+
+    Only members of the ``earlier`` topologies are examined. What can't be examined is added as ``unseen``.
+    """
     stable = narrow_to_stable_part(desired.topology, earlier)
     lacks, unseen = await find_lacks(desired, stable, observed, {*plan.new, *plan.idle})
     return replace(plan, differences=(*plan.differences, *lacks), unseen=(*plan.unseen, *unseen))
