@@ -246,5 +246,6 @@ def archive_is_of_use(topology: Topology) -> Iterator[Problem]:
     if machine := archive.store or archive.host:
         site = topology.machine(machine).site
         if any(node.site == site for cluster in topology.clusters for node in cluster.nodes):
-            what = f"the S3 store shares the site {site} with nodes, and would be lost together with them"
-            yield Problem(f"services.{machine}.site", what, "move the S3 store to a separate site", "warning")
+            key = "archive.store" if archive.store else "archive.host"
+            what = f"{machine} shares the site {site} with nodes, and the archive would be lost together with them"
+            yield Problem(key, what, "move the archive to a separate site", "warning")
