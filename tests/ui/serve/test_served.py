@@ -156,14 +156,18 @@ def test_tls_and_an_end_while_somebody_looks(home: Path, tmp_path: Path):
 @needs_chromium
 @pytest.mark.skipif(not (HAPROXY and shutil.which("openssl")), reason="needs haproxy and openssl")
 @pytest.mark.usefixtures("home")
-def test_the_page_is_live_behind_the_reverse_proxy_of_the_manual(tmp_path: Path):
+@pytest.mark.parametrize("prefix", ["", "/api/monitor"])
+def test_the_page_is_live_behind_the_reverse_proxy_of_the_manual(tmp_path: Path, prefix: str):
     make = "openssl req -x509 -newkey rsa:2048 -nodes -keyout page.pem.key -out page.pem -subj /CN=page.test"
     subprocess.run(make.split(), cwd=tmp_path, capture_output=True, check=True, timeout=HANGS_S)
     front, back = reserve_port(), reserve_port()
     manual = (ROOT / "docs/how-to/serve.md").read_text()
     config = manual.partition("```haproxy\n")[2].partition("```")[0].replace("/etc/haproxy", str(tmp_path))
+    if prefix:
+        config += f"    http-request deny unless {{ path_beg {prefix}/ }}\n"
+        config += f"    http-request replace-path {prefix}(/.*) \\1\n"
     (tmp_path / "haproxy.cfg").write_text(config.replace(":443", f"127.0.0.1:{front}").replace(":8750", f":{back}"))
-    options = ("--runs-only", "--listen", f"127.0.0.1:{back}", "--url", f"https://page.test:{front}")
+    options = ("--runs-only", "--listen", f"127.0.0.1:{back}", "--url", f"https://page.test:{front}{prefix}")
 
     def is_listening() -> bool:
         with socket.socket() as client:
@@ -176,7 +180,7 @@ def test_the_page_is_live_behind_the_reverse_proxy_of_the_manual(tmp_path: Path)
     ):
         try:
             until(is_listening)
-            assert tab.goto(f"https://page.test:{front}/runs").status == 403
+            assert tab.goto(f"https://page.test:{front}{prefix}/runs").status == 403
             tab.goto(f"{page.address}runs")
             tab.wait_for_selector("#link:has-text('live')")
             record(tmp_path / "meanwhile")
