@@ -27,6 +27,7 @@ from tuchanka.measure.events.kinds import (
 from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES as RULES
 from tuchanka.trials.campaign.history import load_history
 from tuchanka.ui.report.compare import differences
+from tuchanka.ui.report.details import details
 from tuchanka.ui.report.drill import drill_records, notes
 from tuchanka.ui.report.html import headline, render_html
 from tuchanka.ui.report.runs import Report, run_of
@@ -94,7 +95,9 @@ def test_a_cut_history_never_passes_and_claims_nothing_that_it_lacks(name: str, 
         for file in ("report.html", "summary.md", "summary.json", "junit.xml"):
             assert "he run is incomplete (" in (tmp_path / file).read_text(), (cut, file)
         assert 'tuchanka_run_incomplete{run=""} 1.0' in (tmp_path / "metrics.txt").read_text(), cut
-        assert etree.parse(tmp_path / "junit.xml").getroot().get("errors") == "1", cut
+        junit = etree.parse(tmp_path / "junit.xml").getroot()
+        errors = 1 + sum(not verdict.recovered for verdict in report.verdicts)
+        assert (junit.get("failures"), junit.get("errors")) == ("0", str(errors)), cut
         assert all(row.met != "met" for record in drill_records(report) for row in record.objectives), cut
         for verdict, truth in zip(report.verdicts, whole.verdicts, strict=False):
             if not verdict.is_complete:
@@ -155,6 +158,16 @@ def test_a_trial_without_reads_passes_without_their_check():
     report = make_report(change(power_loss(), Read, lambda _: None))
     assert [check.outcome for check in report.verdicts[0].checks if check.name == "reads"] == ["not checked"]
     assert report.result == "passed"
+    assert {figure.name: figure.value for figure in details(report.verdicts[0])}[
+        "Reads failed / stale"
+    ] == "\N{EN DASH}"
+
+
+def test_an_objective_for_an_outage_without_an_end_is_neither_met_nor_missed():
+    events = [event for event in power_loss() if event.t < INJECTED + 1]
+    report = make_report([Objectives(60, max_lost=0).to_event(0.0), *events])
+    assert report.result == "incomplete"
+    assert {row.met for record in drill_records(report) for row in record.objectives}.isdisjoint({"met", "missed"})
 
 
 def test_a_comparison_begins_with_the_lost_commits():

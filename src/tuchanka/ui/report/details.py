@@ -31,6 +31,7 @@ from tuchanka.ui.report.wording import (
 def details(verdict: Verdict) -> list[Figure]:
     """Return all measured figures of a trial (outages, commits, safety, recovery) as the rows of its detail table."""
     service, commits, safety = verdict.service, verdict.commits, verdict.safety
+    has_reads = service.oldest_read_s is not None
     figures = [
         Figure("Write outage", seconds(service.reaction_s), why_no_reaction(verdict) or _longer(verdict)),
         Figure(
@@ -91,7 +92,7 @@ def details(verdict: Verdict) -> list[Figure]:
         Figure("Healthy again", seconds(verdict.restoration.restored_s), _describe_restore(verdict)),
         Figure(
             "Reads failed / stale",
-            f"{count(service.failed_reads)} / {count(service.stale_reads)}",
+            f"{count(service.failed_reads)} / {count(service.stale_reads)}" if has_reads else count(None),
             "" if service.oldest_read_s is None else f"oldest answer {seconds(service.oldest_read_s)} old",
         ),
     ]

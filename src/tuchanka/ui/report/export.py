@@ -297,11 +297,15 @@ class _Trials(Collector):
 
 # ``junit.xml``: a test case per trial, as CI systems read it.
 
+UNDECIDED = ("incomplete", "inconclusive")
+
 
 def render_junit(verdicts: Sequence[Verdict], suite: str = "tuchanka", incomplete: str = "") -> str:
-    """Return JUnit XML with a failure for each trial that did not pass, and an error for what is ``incomplete``."""
-    errors, failures = int(bool(incomplete)), sum(not verdict.recovered for verdict in verdicts)
-    counts = {"tests": str(len(verdicts) + errors), "failures": str(failures), "errors": str(errors)}
+    """Return JUnit XML with an error for what is undecided, and a failure for each other trial that did not pass."""
+    errors = sum(verdict.result in UNDECIDED for verdict in verdicts)
+    failures = sum(not verdict.recovered for verdict in verdicts) - errors
+    of_run = int(bool(incomplete))
+    counts = {"tests": str(len(verdicts) + of_run), "failures": str(failures), "errors": str(errors + of_run)}
     root = ElementTree.Element("testsuites", counts)
     inside = ElementTree.SubElement(root, "testsuite", {"name": clean(suite)} | counts)
     if incomplete:
@@ -317,7 +321,8 @@ def render_junit(verdicts: Sequence[Verdict], suite: str = "tuchanka", incomplet
             time=f"{verdict.service.reaction_s or 0:.3f}",
         )
         if not verdict.recovered:
-            failure = ElementTree.SubElement(case, "failure", message=clean(verdict.problem), type=verdict.result)
+            tag = "error" if verdict.result in UNDECIDED else "failure"
+            failure = ElementTree.SubElement(case, tag, message=clean(verdict.problem), type=verdict.result)
             failure.text = clean("\n".join(verdict.problems))
         out = ElementTree.SubElement(case, "system-out")
         facts = [(entry.name, entry.value, entry.remark) for entry in details(verdict)]

@@ -1,6 +1,6 @@
 <?xml version='1.0' encoding='UTF-8'?>
-<testsuites tests="3" failures="1" errors="0">
-  <testsuite name="forged" tests="3" failures="1" errors="0">
+<testsuites tests="3" failures="0" errors="1">
+  <testsuite name="forged" tests="3" failures="0" errors="1">
     <testcase classname="tuchanka2.krogan2" name="trial 1: power-off of tuchanka2a (primary)" time="8.389">
       <system-out>Write outage: 8.4 s (8.5 s predicted)
 Read outage: 8.5 s (krogan2s1: 8.5 s)
@@ -85,7 +85,7 @@ check quorum: kept (every node sees every vote)
 check watchdog: kept (every watchdog is armed)</system-out>
     </testcase>
     <testcase classname="tuchanka2.krogan2" name="trial 3: power-off of tuchanka2a (primary)" time="8.389">
-      <failure message="the commits of krogan2 were never counted: the loss is unknown" type="inconclusive">the commits of krogan2 were never counted: the loss is unknown</failure>
+      <error message="the commits of krogan2 were never counted: the loss is unknown" type="inconclusive">the commits of krogan2 were never counted: the loss is unknown</error>
       <system-out>Write outage: 8.4 s (8.5 s predicted)
 Read outage: 8.5 s (krogan2s1: 8.5 s)
 Commits acknowledged: 217
