@@ -75,10 +75,23 @@ sub send_wal {
     my ( $timeline, $start, $end ) = @_;
     while ( $start < $end ) {
         my $part_end = $start + $PART_BYTES < $end ? $start + $PART_BYTES : $end;
-        return 0 if !is_recovering() || Pair::ask( $INSTANCE, "extend $timeline $start $part_end", $ASK_S ) ne 'yes';
-        $start = $part_end;
+        return 0 if !is_recovering();
+        my $is_stored = Pair::ask( $INSTANCE, "extend $timeline $start $part_end", $ASK_S ) eq 'yes';
+        $start = $is_stored ? $part_end : wait_for_archived_wal( $timeline, $start ) || return 0;
     }
     return 1;
+}
+
+# A standby refuses a part while it restores that WAL from the archive. Returns the new end of its WAL, or 0 if it gets no further.
+sub wait_for_archived_wal {
+    my ( $timeline, $start ) = @_;
+    my $deadline = read_clock() + $STALL_S;
+    while ( is_recovering() && read_clock() < $deadline ) {
+        my $standby = ask_standby() // return 0;
+        return $standby->{received} if $standby->{timeline} == $timeline && $standby->{received} > $start;
+        pause(0.03);
+    }
+    return 0;
 }
 
 # Returns whether the standby has replayed up to an LSN, which proves that its WAL is intact. A promotion would wait, too.
