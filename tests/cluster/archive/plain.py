@@ -214,7 +214,8 @@ class Archived:
 def archived(keys: str = "", *, on_host: bool = False, segment_mib: int = 1) -> Iterator[Archived]:
     """Give a running server with an archive that has these further keys."""
     with tempfile.TemporaryDirectory(prefix="tuchanka-archive-") as folder:
-        node = Archived(Path(folder), keys, on_host=on_host)
+        # The host's pgBackRest may be older than a node's, and then lacks block-incremental backups.
+        node = Archived(Path(folder), f"block_incremental = false\n{keys}", on_host=on_host)
         try:
             node.install()
             node.change_setting("BREAKER_S", 0.2)

@@ -251,7 +251,8 @@ def test_adopt_prints_a_topology_that_lacks_only_the_marked_places(told: SingleS
 @pytest.mark.parametrize(("failover", "lost"), [(True, "plain"), (False, "feed, plain")])
 def test_adopt_keeps_the_slots_that_have_the_option_failover(told: SingleServer, failover: bool, lost: str):
     slots = (Slot("feed", "pgoutput", 0, failover), Slot("plain", "pgoutput", 0))
-    server = replace(told, slots=slots, configured={"hot_standby_feedback": "off"})
+    running = {**told.running, "server_version_num": "170000" if failover else "150000"}
+    server = replace(told, running=running, slots=slots, configured={"hot_standby_feedback": "off"})
     text = render_topology("pg1", None, IPv4Interface("10.77.0.11/24"), replace(server, databases=("shop",)), [])
     topology, instance = inherit(server, parse(complete_topology(text), "my.toml"))
     assert instance.failover_slots == failover
