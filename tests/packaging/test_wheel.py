@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import ROOT, run
-from tuchanka.topology.load import default_text
 
 pytestmark = pytest.mark.slow
 
@@ -48,7 +47,7 @@ def test_the_installed_program_needs_no_checkout(wheel: Path, installed: Path, t
     program = installed / "bin/tuchanka"
     version = wheel.name.split("-")[1]
     assert run(program, "--version", cwd=tmp_path) == f"tuchanka {version}\n"
-    assert run(program, "topology", cwd=tmp_path) == default_text()
+    assert run(program, "topology", cwd=tmp_path) == (ROOT / "examples/pair.toml").read_text()
     for example in (ROOT / "examples").glob("*.toml"):
         assert f"tuchanka/examples/{example.name}" in zipfile.ZipFile(wheel).namelist()
     recommended = (ROOT / "examples/servers.toml").read_text()

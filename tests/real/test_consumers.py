@@ -10,6 +10,7 @@ from tests.real.conftest import Watched
 from tests.real.lab import ADDRESSES, AS_POSTGRES, CLUSTER, INSTANCE, NODES, UP_S, RealLab, wait_for
 from tests.real.pairs import PATRONI, RECOMMENDED, start_pair
 from tests.real.test_failover_slots import HOME, PROGRAMS, SOURCE
+from tests.topologies import NO_SLOTS
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -24,11 +25,11 @@ CUT = """table ip cut {{
 SYNCHRONOUS = "select 1 from pg_stat_replication where sync_state in ('sync', 'quorum')"
 
 
-@pytest.fixture(scope="module", params=[RECOMMENDED, PATRONI], ids=["pacemaker", "patroni"])
+@pytest.fixture(scope="module", params=[RECOMMENDED + NO_SLOTS, PATRONI + NO_SLOTS], ids=["pacemaker", "patroni"])
 def pair(
     request: pytest.FixtureRequest, watched: Watched, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[RealLab]:
-    """A pair, and a stock server on its witness."""
+    """A pair that synchronizes no slots, so that a failover slot is at risk, and a stock server on its witness."""
     assert watched
     with start_pair(request.param, tmp_path_factory.mktemp("consumers")) as lab:
         wait_for(lab.is_healthy, "a healthy pair", every=1)
