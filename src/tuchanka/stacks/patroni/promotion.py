@@ -106,7 +106,8 @@ class Race:
             return Finding(
                 "score", f"is never promoted: its Patroni has the tag {tag}", "switch over to another node"
             )
-        if not self.awaits or node in self.awaits:
+        # In quorum mode, a standby outside the quorum may be promoted, too.
+        if not is_on(self.config.get("synchronous_mode")) or not self.awaits or node in self.awaits:
             return None
         others = " or ".join(self.awaits)
         return Finding("score", f"isn't synchronous: Patroni promotes {others}", f"switch over to {others}")
