@@ -112,7 +112,7 @@ NAMED = {
     "promotes when the keeper does not answer": ("node/agent/pair.pl", "$answer eq 'yes'", "$answer ne 'no'"),
     "discards the commits that a sole copy has acknowledged": (
         "node/restore/data_loss.py",
-        "_find_acknowledged(marks, data.timeline, seen.tail)",
+        "_find_acknowledged(pair_state, data.timeline, seen.tail)",
         "None",
     ),
     "accepts another database's directory as a copy": (

@@ -189,7 +189,7 @@ class _Recovering:
         write_entry(self.deployment.path, replace(entry, is_promoted=is_promoted))
 
     async def check(self) -> None:
-        """Refuse a cluster that would not promote the recovered data, and clear older versions' obstacles to it."""
+        """Refuse a cluster that would not promote the recovered data, and let the migrations prepare its start."""
         await self.swap.check()
         await prepare_start(self.deployment, self.plan.cluster, self.plan.away)
 

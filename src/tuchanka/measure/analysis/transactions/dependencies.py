@@ -67,7 +67,7 @@ class _Unread:
     """The transactions that appended unread elements: each edge to all of them is one to a chain of places."""
 
     def __init__(self, graph: Dependencies, writers: Iterable[int]) -> None:
-        """Index the transactions whose appends to a list nobody read, and link them by two chains of auxiliary nodes.
+        """Index the transactions whose appends to a list were never read, and link them by two auxiliary chains.
 
         ``upwards[i]`` reaches the writers up to position i, and ``downwards[i]`` those from i on, so that two edges
         can stand for an edge to every other writer.
