@@ -44,6 +44,11 @@ def format_conninfo(**further: str) -> str:
     return f"options='{format_options(**further)}'".replace("\\", "\\\\")
 
 
+def format_dbname(database: str) -> str:
+    """Return the part of a connection string that names a database, whatever characters that name has."""
+    return "dbname='" + database.replace("\\", "\\\\").replace("'", "\\'") + "'"
+
+
 def format_environment(**further: str) -> str:
     """Return the options as an argument of ``env``. A server must not inherit it: dblink would use it."""
     return f"PGOPTIONS={format_options(**further)}"

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 from dataclasses import dataclass, replace
 
+from tuchanka.base.connections import format_dbname
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import REPLICATOR, ROLE_PREFIX, InstancePaths
@@ -53,9 +54,8 @@ class Side:
 
         Source: libpq, "Parameter Key Words" and "Specifying Multiple Hosts".
         """
-        quoted = "'" + database.replace("\\", "\\\\").replace("'", "\\'") + "'"
         return (
-            f"host={','.join(self.addresses)} port={self.port} dbname={quoted} user={self.paths.replicator}"
+            f"host={','.join(self.addresses)} port={self.port} {format_dbname(database)} user={self.paths.replicator}"
             f" passfile={PASSWORD_FILE} target_session_attrs=primary connect_timeout={CONNECT_S}"
             f"{format_required_tls(self.instance)}"
         )

@@ -2,7 +2,7 @@
 
 import shlex
 
-from tuchanka.base.connections import LIFT_TIMEOUTS, ON_STANDBY, format_statements
+from tuchanka.base.connections import LIFT_TIMEOUTS, ON_STANDBY, format_dbname, format_statements
 from tuchanka.base.instance_paths import PG_SOCKETS, InstancePaths
 from tuchanka.base.runner import Completed, Runner
 
@@ -29,7 +29,7 @@ def dbname(database: str) -> str:
     """Return a database's name for ``--dbname``, which takes some names for connection strings."""
     if "=" not in database and "://" not in database:
         return database
-    return "dbname='" + database.replace("\\", "\\\\").replace("'", "\\'") + "'"
+    return format_dbname(database)
 
 
 def command(port: int, database: str = "postgres", *, programs: str = "", sockets: str = PG_SOCKETS) -> list[str]:

@@ -8,6 +8,7 @@ import sys
 from contextlib import closing
 from typing import NoReturn
 
+from tuchanka.base.connections import format_dbname
 from tuchanka.node.postgres.written import IS_ASYNCHRONOUS, OWN_SUBSCRIPTION
 from tuchanka.node.session import Session
 from tuchanka.node.slots.sync import repeat_maintenance
@@ -48,8 +49,6 @@ class SubscriptionGuard:
 
     def _alter(self, quoted_name: str, database: str) -> bool:
         """Give a subscription ``synchronous_commit = on``, and say whether the server has confirmed that."""
-        escaped = database.replace("\\", "\\\\").replace("'", "\\'")
-        with closing(
-            Session(self._sockets, self._port, "slot-guard", f"user=postgres dbname='{escaped}'")
-        ) as session:
+        login = f"user=postgres {format_dbname(database)}"
+        with closing(Session(self._sockets, self._port, "slot-guard", login)) as session:
             return session.ask(ALTER.format(quoted_name), seconds=ALTER_S) is not None
