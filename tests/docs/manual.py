@@ -1,18 +1,22 @@
-"""The manual page of the program, made from its help: ``man tuchanka``.
+"""The manual page of the program, made from its help, ``reference.toml`` and the states of a node: ``man tuchanka``.
 
 Source: man-pages(7) for the order of the sections, man(7) for the macros.
 """
 
 import re
-from collections.abc import Iterator
+import tomllib
+from collections.abc import Iterator, Mapping
+from importlib import resources
 from typing import Any
 
 from typer.core import TyperArgument, TyperGroup, TyperOption
 from typer.main import get_command
 
-from tuchanka.ui.cli.main import program
+from tuchanka.node.rejoin.decision import State
+from tuchanka.ui.cli.main import WORDS, program
 
-BOLD = re.compile(r"\[bold\](.*?)\[/\]")
+REFERENCE = tomllib.loads(resources.files("tuchanka.ui.cli").joinpath("reference.toml").read_text(encoding="utf-8"))
+BOLD = re.compile(r"(?:\[bold\]|`)(.*?)(?:\[/\]|`)", re.DOTALL)
 FILES = {
     "/var/lib/tuchanka": "A folder for each lab: its topology, secrets, and what its machines need.",
     "/var/cache/tuchanka": "Images that machines are made from. They can be removed.",
@@ -28,6 +32,7 @@ def manual() -> str:
 def _lines(program: Any) -> Iterator[str]:
     yield ".\\\" Made from the program's help by a test."
     yield '.TH TUCHANKA 1 "" tuchanka'
+    yield from (".nh", ".ad l")  # a code that is hyphenated at the end of a line can't be searched for
     yield ".SH NAME"
     yield "tuchanka \\- deploys, breaks, measures and repairs fault-tolerant PostgreSQL clusters"
     yield ".SH SYNOPSIS"
@@ -36,15 +41,47 @@ def _lines(program: Any) -> Iterator[str]:
     yield _text(program.help)
     yield ".SH OPTIONS"
     yield from _parameters(program)
-    anywhere, _, statuses = program.epilog.partition(" Exit status: ")
-    yield from (".PP", _text(anywhere))
     yield ".SH COMMANDS"
     yield from _commands(program, "")
-    yield ".SH EXIT STATUS"
-    yield _text(statuses)
+    aliases = {" ".join(alias): f"The same as `{' '.join(command)}`." for alias, command in WORDS.items()}
+    states = {state.label: describe_state(state) for state in State}
+    sections = {"Aliases": aliases, **REFERENCE, "Node states": REFERENCE["Node states"] | states}
+    for title, section in sections.items():
+        yield f".SH {title.upper()}"
+        yield from _format_section(section)
     yield ".SH FILES"
     for path, what in FILES.items():
         yield from (".TP", f".I {_text(path)}", what)
+
+
+def list_codes(section: str) -> list[str]:
+    """Return the terms in the subsections of a section of ``reference.toml``."""
+    subsections = (value for value in REFERENCE[section].values() if isinstance(value, dict))
+    return [code for subsection in subsections for code in subsection if code != "_"]
+
+
+def describe_state(state: State) -> str:
+    meaning = state.value
+    remedy = meaning.advice.hint.format(node="NODE", cluster="CLUSTER").replace("'", "`")
+    if state is State.REFUSED:
+        remedy = "follow the advice in `tuchanka status`, which depends on the reason"
+    assert remedy or not meaning.alarms, state
+    sentences = [f"{meaning.description[0].upper()}{meaning.description[1:]}.", f"Owner: {meaning.owner}."]
+    sentences += ["Raises the alarm `NeedsAdministrator`."] * meaning.alarms + [f"Remedy: {remedy}."] * bool(remedy)
+    return " ".join(sentences)
+
+
+def _format_section(section: Mapping[str, Any]) -> Iterator[str]:
+    for key, value in section.items():
+        if isinstance(value, dict):
+            yield f".SS {key}"
+            yield from _format_section(value)
+        elif key == "_":
+            for paragraph in value.strip().split("\n\n"):
+                is_example = paragraph.startswith("    ")
+                yield from (".PP", ".EX", _text(paragraph), ".EE") if is_example else (".PP", _text(paragraph))
+        else:
+            yield from (".TP", f".B {_text(key)}", _text(value))
 
 
 def _commands(group: TyperGroup, before: str) -> Iterator[str]:
@@ -70,6 +107,6 @@ def _parameters(command: Any) -> Iterator[str]:
 
 def _text(text: str | None) -> str:
     """Return a text with its markup and every character as man(7) wants them."""
-    plain = (text or "").replace("\\", r"\e").replace("-", r"\-")
+    plain = (text or "").replace("\\", r"\e").replace("-", r"\-").replace("…", "...")
     bold = BOLD.sub(r"\\fB\1\\fR", re.sub(r"\s*\n\n\s*", "\n.PP\n", plain))
     return re.sub(r"^([.'])(?!PP$)", r"\\&\1", bold, flags=re.MULTILINE)

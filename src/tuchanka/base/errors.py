@@ -20,7 +20,7 @@
     └── DeadlineExceeded          a wait reached its deadline
 
 An error is one line that says *what* is wrong, *where* (file and key, node, command) and *what to do*.
-Its *code* names the cause for programs, and defaults to the class's code; docs/reference/errors.md lists all codes.
+Its *code* names the cause for programs, and defaults to the class's code; ui/cli/reference.toml explains each code.
 """
 
 import re

@@ -23,8 +23,11 @@ from tuchanka.ui.cli import main as cli
 
 RECORDED = Path(__file__).parent / "recorded"
 ROOT = Path(__file__).parents[3]
-PAGES = (ROOT / "README.md", *ROOT.glob("docs/**/*.md"))
-MANUAL_WORDS = {word for page in PAGES for word in re.findall(r"\w+", page.read_text())}
+PAGES = (ROOT / "README.md", ROOT / "src/tuchanka/ui/cli/reference.toml", *ROOT.glob("docs/**/*.md"))
+# A key that a release has documented stays in the interface, also if the manual no longer names it.
+MANUAL_WORDS = {
+    word for file in (*PAGES, RECORDED / "interface.txt") for word in re.findall(r"\w+", file.read_text())
+}
 NAMES = r"(?<=\.clusters\.)[\w-]+|(?<=\.predicted\.)[\w-]+(?=\.)|(?<=\.stock\.)[\w-]+(?=\.)"
 # None of these needs root, a machine or a network. {lab} and {out} don't exist.
 CASES = (

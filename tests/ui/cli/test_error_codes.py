@@ -1,4 +1,4 @@
-"""Error codes reach ``--json`` and the API, are documented, and stay."""
+"""Error codes reach ``--json`` and the API, and stay."""
 
 import json
 import re
@@ -22,11 +22,6 @@ def find_codes() -> set[str]:
     """Return the codes in the source: each is a class's attribute, or the argument ``code``."""
     texts = (file.read_text(encoding="utf-8") for file in (ROOT / "src").rglob("*.py"))
     return {code for text in texts for code in re.findall(r'(?:\bcode=|\n    code = )"([a-z][a-z0-9-]+)"', text)}
-
-
-def test_the_reference_lists_each_code_once():
-    page = (ROOT / "docs/reference/errors.md").read_text(encoding="utf-8")
-    assert sorted(re.findall(r"^\| `([^`]+)` \|", page, re.MULTILINE)) == sorted(find_codes())
 
 
 def test_the_lab_tests_expect_only_existing_codes():

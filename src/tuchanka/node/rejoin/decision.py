@@ -41,7 +41,7 @@ class Meaning(NamedTuple):
 
 
 class State(Enum):
-    """The states of a node. The manual's table and diagram are generated from them."""
+    """The states of a node. The manual page's list is generated from them."""
 
     WORKING = Meaning("Pacemaker", "each copy is a primary or streams")
     REPAIRING = Meaning("Pacemaker", "Pacemaker starts, promotes or repairs a copy")

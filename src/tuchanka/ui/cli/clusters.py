@@ -24,7 +24,10 @@ def restore(
     instance: Annotated[
         str | None, typer.Argument(help="The name of an instance.", show_default="all on the node")
     ] = None,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show the steps and their reasons.")] = False,
+    dry_run: Annotated[
+        bool,
+        typer.Option("--dry-run", help="Only show the steps and their reasons; a lab's machines are powered on."),
+    ] = False,
     force: Annotated[bool, typer.Option("--force", help="Overwrite data even if it may be the only copy.")] = False,
     yes: AcceptLoss = False,
     from_archive: Annotated[
@@ -99,7 +102,10 @@ def cluster_start(
     cluster: Annotated[str, typer.Argument(help="The name of a cluster.")],
     yes: AcceptLoss = False,
 ) -> None:
-    """Start a cluster on every node, and wait until it is healthy; a lab's machines are powered on."""
+    """Start a cluster on every node, and wait until it is healthy; a lab's machines are powered on.
+
+    If a node's data is outdated, use [bold]up[/] instead, which excludes that node from the election.
+    """
     start_cluster(call_of(context, yes=yes), cluster)
     if settings(context).json:
         show_json({"cluster": cluster, "running": True})

@@ -87,7 +87,10 @@ def heartbeat(
         str | None, typer.Option(help="How long to run: 90s, 20m, 1h30m.", show_default="until Ctrl-C")
     ] = None,
 ) -> None:
-    """Write and read through the VIPs continuously, and show the results; --json prints every event."""
+    """Write and read through the VIPs continuously, and show the results; --json prints every event.
+
+    Without --json, the exit status is 1 if any write was not acknowledged.
+    """
     duration_s = None if duration is None else seconds_of(duration)
     deployment = open_as_deployed(call_of(context), with_secrets=True)
     every = [instance.name for cluster in deployment.topology.clusters for instance in cluster.instances]

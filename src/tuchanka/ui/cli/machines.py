@@ -209,7 +209,10 @@ def _machines(lab: Lab, names: list[str] | None) -> tuple[Machine, ...]:
 
 
 def power_on(context: typer.Context, targets: Targets = None) -> None:
-    """Power on a lab's machines; a node with automatic rejoin then rejoins its cluster."""
+    """Power on a lab's machines; a node with automatic rejoin then rejoins its cluster.
+
+    A frozen machine is resumed.
+    """
     with lock_lab(call_of(context)) as lab, TerminalProgress() as progress:
         run(power.power_on(lab, _machines(lab, targets), progress))
         _say_power(context, lab, targets)

@@ -23,7 +23,13 @@ _REDRAW = ""
 
 
 def mon(context: typer.Context, clusters: Clusters = None) -> None:
-    """Monitor the clusters live; without a terminal, or with --json, print a line for each change."""
+    """Monitor the clusters live; without a terminal, or with --json, print a line for each change.
+
+    The list of changes has the nodes' events and each new finding; for an adopted cluster, it has the events in the
+    journal and each change of a primary.
+
+    Keys: q quits, the space bar pauses, e enlarges the list of changes, and Tab selects the pane to scroll.
+    """
     ours = settings(context)
     watching = watch_clusters(call_of(context), clusters, str if ours.json else partial(worded, ours))
     watch(ChangeWatch(watching).look, [cluster.name for cluster in watching.chosen], as_json=ours.json)
