@@ -170,6 +170,18 @@ def test_a_node_that_is_cut_off_is_not_said_to_wait_for_the_node_that_serves():
     assert (waiting.rejoin, waiting.rejoin_remedy) == (report.text, report.remedy)
 
 
+@pytest.mark.parametrize("state", ["repairing", "paused", "awaiting-primary"])
+def test_the_survivor_of_a_failover_is_not_rejoining(state: str):
+    report = format_report(RejoinReport("waiting", state=state))
+
+    def list_rejoining(*harms: Harm) -> list[str]:
+        findings = list_findings(harm_cluster(*NO_PRIMARY, on(B, rejoin=report), *harms), CLUSTER)
+        return [finding.subject for finding in findings if finding.code == "rejoining"]
+
+    assert list_rejoining() == []
+    assert list_rejoining(of_node(B, online=False), on(B, stack_running=False)) == [B]
+
+
 def test_a_node_that_serves_or_was_stopped_no_longer_waits():
     report = format_report(RejoinReport("waiting", state="awaiting-peers"))
     assert not harm_cluster(on(A, rejoin=report)).node(A).rejoin

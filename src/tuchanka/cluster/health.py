@@ -30,6 +30,8 @@ CONTROL_ALARMS = (
 )
 """The alarms that a change may cause while it controls the servers."""
 PAIR_CODES: Mapping[str, Code] = {"synchronous": "pair-unready", "alone": "pair-alone", "waiting": "pair-waiting"}
+AWAITING_OTHERS = frozenset({"repairing", "paused", "awaiting-primary"})
+"""The states of the automatic rejoin that also the survivor of a failover has, until its copy is promoted."""
 RESTORE = ("tuchanka", "restore")
 UNCHECKED = Finding("unknown", "was not checked since its servers changed their state", "wait for the next check")
 _report_absence = partial(Finding, alarms=ABSENCE_ALARMS, is_general=True)
@@ -43,7 +45,7 @@ def list_findings(state: ClusterState, cluster: Cluster) -> tuple[Finding, ...]:
         findings += _restrict_to_facts(state, problems)
     elif problems:
         findings += problems
-        findings += (_report_rejoin(node) for node in state.nodes if node.rejoin)
+        findings += (_report_rejoin(node) for node in state.nodes if _has_rejoin(node))
     for instance in state.instances:
         findings += _find_advisories(instance)
     findings += find_link_problems(state, cluster)
@@ -105,6 +107,11 @@ def _restrict_to_facts(state: ClusterState, problems: Iterable[Finding]) -> Iter
         if (node.power == "off" or node.silent) and (absence := _find_absence(node)):
             yield replace(absence, remedy=())
     yield from (problem for problem in problems if not problem.alarms)
+
+
+def _has_rejoin(node: NodeState) -> bool:
+    """Say whether a node's automatic rejoin has anything to report; a member that only awaits others never left."""
+    return bool(node.rejoin) and not (node.online and node.rejoin_state in AWAITING_OTHERS)
 
 
 def _report_rejoin(node: NodeState) -> Finding:
