@@ -14,6 +14,7 @@ from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, look, primary, 
 from tuchanka.base.errors import DeadlineExceeded, MachineError
 from tuchanka.base.runner import Completed
 from tuchanka.base.sections import read_sections
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.stacks.pacemaker.observe.nodes import observe, report_script
@@ -211,3 +212,16 @@ def test_it_asks_for_the_fencer_and_the_cluster_s_agents():
     text = report_script(CLUSTER, A)
     assert "--identifier=pacemaker-fenced" in text
     assert "at_once" not in text
+
+
+@pytest.mark.parametrize(("later_lsn", "is_ahead"), [("0/7000000", False), ("0/5000148", True)])
+def test_a_standby_is_ahead_only_of_a_primary_that_was_asked_after_it(later_lsn: str, is_ahead: bool):
+    first = primary() | {"system": "7", "history": None}
+    reconnecting = standby() | {"system": "7", "wal_timeline": 1, "received": "0/6000000", "receives": None}
+    answers = {A: iter([first, first | {"lsn": later_lsn}]), B: iter([reconnecting])}
+    deployment, provider = lab({})
+    provider.script = lambda step: Completed(0, shown(json.dumps(next(answers[step.machine]))), "")
+    state = asyncio.run(observe(deployment, CLUSTER))
+    assert bool(state.instance("krogan2").copy(B).diverged) == is_ahead
+    stored = {A: shown(json.dumps(first)), B: shown(json.dumps(reconnecting))}
+    assert stack_of(CLUSTER).join_kept_reports(TOPOLOGY, CLUSTER, stored) is None

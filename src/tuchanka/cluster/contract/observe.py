@@ -29,7 +29,7 @@ class Observer(Protocol):
     ) -> ClusterState | None:
         """Return the cluster's state from ``texts``, node → the last report that its monitor has stored.
 
-        Return ``None`` if a report is incomplete, because one of its probes has timed out.
+        Return ``None`` if a probe has timed out, or if only the reports' ages may put a standby ahead of its primary.
         """
 
     async def read_roles(self, deployment: Deployment, cluster: Cluster, instance: Instance) -> Mapping[str, str]:

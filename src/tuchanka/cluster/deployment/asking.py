@@ -2,8 +2,8 @@
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import TypeVar
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Sequence
+from typing import Any, TypeVar
 
 from tuchanka.base.errors import DeadlineExceeded, TuchankaError
 from tuchanka.base.runner import Completed, Runner
@@ -55,6 +55,15 @@ async def collect_reports(
     fresh, still_late = await read_all(1)
     slow = {machine.name for machine in machines if machine.name in still_late - late and await can_wait_for(machine)}
     return fresh | {name: reports[name] for name in slow}
+
+
+async def reread_reports(
+    machines: Sequence[Node], read: Callable[[Node, int], Coroutine[Any, Any, Report]], names: Collection[str]
+) -> dict[str, Report]:
+    """Return machine → a new report, for the machines with these ``names``."""
+    chosen = [machine for machine in machines if machine.name in names]
+    reports = await together(*(read(machine, 1) for machine in chosen))
+    return {machine.name: report for machine, report in zip(chosen, reports, strict=True)}
 
 
 async def run_probes(

@@ -5,6 +5,7 @@ import json
 import re
 import shlex
 from collections.abc import Iterable, Mapping
+from itertools import permutations
 from typing import Any, TypeAlias
 
 from tuchanka.base.queries import TIMELINE
@@ -30,6 +31,7 @@ from tuchanka.topology.types import Cluster
 # pg_current_wal_lsn() is an error on a standby, so each use of it stands behind pg_is_in_recovery(). The control file
 # learns of a promotion's timeline only with a checkpoint, the names of the log's files at once. A WAL receiver is
 # "streaming" before the primary has accepted its position; until the first message, both of its times are equal.
+# "received" is read before "wal_timeline", so that a position on a new timeline never counts for the old timeline.
 SQL = """
 select json_build_object(
  'in_recovery', pg_is_in_recovery(),
@@ -38,12 +40,12 @@ select json_build_object(
  'received_timeline', (select received_tli from pg_stat_wal_receiver),
  'system', (select system_identifier::text from pg_control_system()),
  'history', case when not pg_is_in_recovery() then HISTORY end,
+ 'received', case when pg_is_in_recovery() then greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) end,
  'wal_timeline', case when pg_is_in_recovery()
       and not exists (select from pg_stat_wal_receiver
         where status = 'streaming' and last_msg_send_time <> last_msg_receipt_time)
     then (select ('x' || max(left(name, 8)))::bit(32)::int from pg_ls_waldir() where name ~ '^[0-9A-F]{24}$') end,
  'receives', (select status from pg_stat_wal_receiver),
- 'received', case when pg_is_in_recovery() then greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) end,
  'lsn', case when pg_is_in_recovery() then pg_last_wal_replay_lsn() else pg_current_wal_lsn() end,
  'waiting', (select count(*) from pg_ls_archive_statusdir() where name like '%.ready')
     * (select setting::bigint from pg_settings where name = 'wal_segment_size'),
@@ -223,6 +225,22 @@ def find_base_backups(answers: Iterable[Mapping[str, Answer]], address: str) -> 
         for backup in answer.get("base_backups") or ()
         if backup["address"] == address
     )
+
+
+def find_overtaken_primaries(answers: Mapping[str, Mapping[str, Answer]]) -> set[str]:
+    """Return the nodes whose primary is behind a standby that is on the same timeline, and does not stream.
+
+    ``answers`` maps each node and instance to its server's answer. Such a primary may only have answered sooner, so
+    the standby is known to be ahead only after that primary has been asked again.
+    """
+    servers = [(node, instance, answer) for node in answers for instance, answer in answers[node].items()]
+    return {
+        node
+        for (node, instance, primary), (_, standby_instance, standby) in permutations(servers, 2)
+        if instance == standby_instance
+        and standby.get("wal_timeline") == primary.get("timeline")
+        and describe_divergence(standby, primary)
+    }
 
 
 def describe_divergence(standby: Answer, primary: Answer) -> str:

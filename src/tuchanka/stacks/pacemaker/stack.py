@@ -14,7 +14,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.machines.base import Node
 from tuchanka.node.events.rules import EventRule
-from tuchanka.stacks.common import on_duty
+from tuchanka.stacks.common import copies, on_duty
 from tuchanka.stacks.common.proxy_files import render_proxy_files
 from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES
 from tuchanka.stacks.pacemaker.observe.evidence import EVIDENCE
@@ -125,8 +125,10 @@ class Pacemaker:
     def join_kept_reports(
         self, topology: Topology, cluster: Cluster, texts: Mapping[str, str]
     ) -> PacemakerState | None:
-        """Return the cluster's state from node → its monitor's last report; ``None`` if one is incomplete."""
+        """Return the cluster's state from node → its monitor's last report; ``None`` if they don't suffice."""
         reports = {node: read_report(text) for node, text in texts.items()}
+        if copies.find_overtaken_primaries({node: report.sql for node, report in reports.items()}):
+            return None
         return None if any(find_incomplete(cluster, reports)) else join_reports(cluster, reports)
 
     async def read_roles(self, deployment: Deployment, cluster: Cluster, instance: Instance) -> Mapping[str, str]:

@@ -14,7 +14,7 @@ from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentErro
 from tuchanka.base.runner import Completed
 from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.archive.copies import abandon_recoveries
-from tuchanka.cluster.deployment.asking import collect_reports, run_probes, why_silent
+from tuchanka.cluster.deployment.asking import collect_reports, reread_reports, run_probes, why_silent
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.deployment.servers import Bare
@@ -23,6 +23,7 @@ from tuchanka.machines.base import Node, Power, make_ready
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.trial_start import NOT_THE_DATA
 from tuchanka.node.postgres.work_state import Measurement
+from tuchanka.stacks.common import copies
 from tuchanka.stacks.common import instance as instances
 from tuchanka.stacks.common.server_progress import wait_for_state
 from tuchanka.stacks.patroni.etcd import go_on_alone, make_room
@@ -119,6 +120,8 @@ async def observe(deployment: Deployment, cluster: Cluster, *, thorough: bool = 
     read = partial(_ask, deployment, cluster, thorough=thorough)
     judge = partial(find_incomplete, deployment.topology, cluster)
     reports = await collect_reports(deployment.nodes(cluster), read, judge, timeout=REPORT_S)
+    overtaken = copies.find_overtaken_primaries({node: report.answers for node, report in reports.items()})
+    reports |= await reread_reports(deployment.nodes(cluster), read, overtaken)
     return join_reports(deployment.topology, cluster, reports)
 
 

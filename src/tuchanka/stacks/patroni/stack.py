@@ -15,7 +15,7 @@ from tuchanka.machines.base import Node
 from tuchanka.node.events.rules import EventRule
 from tuchanka.services.monitor import has_monitor
 from tuchanka.services.recorder import render_recorder_files
-from tuchanka.stacks.common import audit, on_duty
+from tuchanka.stacks.common import audit, copies, on_duty
 from tuchanka.stacks.common.daemons import render_daemons_files
 from tuchanka.stacks.common.monitor_files import render_monitor_files
 from tuchanka.stacks.common.proxy_files import render_proxy_files
@@ -119,8 +119,10 @@ class Patroni:
     def join_kept_reports(
         self, topology: Topology, cluster: Cluster, texts: Mapping[str, str]
     ) -> PatroniState | None:
-        """Return the cluster's state from node → its monitor's last report; ``None`` if one is incomplete."""
+        """Return the cluster's state from node → its monitor's last report; ``None`` if they don't suffice."""
         reports = {node: read_report(text) for node, text in texts.items()}
+        if copies.find_overtaken_primaries({node: report.answers for node, report in reports.items()}):
+            return None
         return None if any(find_incomplete(topology, cluster, reports)) else join_reports(topology, cluster, reports)
 
     async def read_roles(self, deployment: Deployment, cluster: Cluster, instance: Instance) -> Mapping[str, str]:

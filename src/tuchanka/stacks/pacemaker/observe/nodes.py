@@ -5,7 +5,7 @@ from functools import partial
 
 from tuchanka.base.errors import DeadlineExceeded, MachineError
 from tuchanka.base.sections import limited, side_by_side
-from tuchanka.cluster.deployment.asking import collect_reports, run_probes, why_silent
+from tuchanka.cluster.deployment.asking import collect_reports, reread_reports, run_probes, why_silent
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node, Power, Watchdog, WatchdogState
 from tuchanka.node.common.files import KEPT, ON_BOOT, REPORT, WANTED
@@ -103,4 +103,6 @@ async def observe(deployment: Deployment, cluster: Cluster, *, thorough: bool = 
     reports = await collect_reports(
         deployment.nodes(cluster), read, partial(find_incomplete, cluster), timeout=LOOK_S
     )
+    overtaken = copies.find_overtaken_primaries({node: report.sql for node, report in reports.items()})
+    reports |= await reread_reports(deployment.nodes(cluster), read, overtaken)
     return join_reports(cluster, reports)
