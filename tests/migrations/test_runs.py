@@ -5,10 +5,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.measure.analysis.forged import power_loss
 from tests.migrations.versions import LABS, unpack_stored
 from tuchanka.measure.events.history import FILE, to_json
 from tuchanka.measure.events.kinds import TrialEnded
 from tuchanka.migrations import topology as topology_migration
+from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES
 from tuchanka.trials.campaign.history import load_history, load_recorded_topology
 from tuchanka.ui.report.runs import TOPOLOGY, read_report
 
@@ -32,6 +34,20 @@ def test_a_report_has_the_trial_and_the_topology(tmp_path: Path, commit: str):
     (run,) = read_report([unpack_stored(commit, "run", tmp_path)], tmp_path, ()).runs
     assert len(run.trials) == 1
     assert run.topology is not None
+
+
+@pytest.mark.parametrize("commit", LABS)
+def test_a_run_does_not_fail_checks_that_its_version_never_made(tmp_path: Path, commit: str):
+    file = unpack_stored(commit, "run", tmp_path) / FILE
+    known = {event["kind"]: event.keys() for event in map(json.loads, file.read_text().splitlines())}
+    events = [json.loads(to_json(event)) for event in power_loss()]
+    as_recorded = (
+        {key: event[key] for key in known[event["kind"]] & event.keys()} for event in events if event["kind"] in known
+    )
+    file.write_text("".join(f"{json.dumps(event)}\n" for event in as_recorded))
+    report = read_report([file.parent], tmp_path, EVENT_RULES)
+    assert report.result == ("inconclusive" if commit == "29583c3" else "passed")  # it logged no stops
+    assert {check.outcome for check in report.verdicts[0].checks} <= {"kept", "not checked"}
 
 
 def test_a_trial_that_names_its_interruption_only_as_a_problem_was_interrupted(tmp_path: Path):

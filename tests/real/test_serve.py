@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, RealLab, machine, wait_for
-from tests.real.pairs import RECOMMENDED, start_pair
+from tests.real.pairs import PATRONI, RECOMMENDED, start_pair
 from tests.ui.serve.served import browsing, needs_chromium, serving
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, needs_chromium]
@@ -184,3 +184,25 @@ def test_the_page_agrees_with_status_through_failovers_and_rejoins(tmp_path: Pat
         tab.wait_for_selector(f"{box(standby)} .bad:has-text('maintenance')")
         tab.screenshot(path=tmp_path / "maintenance.png", full_page=True)
     assert not faults, "\n".join(faults)
+
+
+@pytest.mark.apart
+def test_a_primary_that_patroni_has_demoted_without_a_quorum_is_not_shown_as_primary(tmp_path: Path) -> None:
+    """The remaining member of etcd still has the leader's key (patroni/patroni#1199)."""
+    with start_pair(PATRONI, tmp_path) as lab, serving(tmp_path, "--lab", lab.folder) as served, browsing() as tab:
+        demoted, standby = lab.primary, lab.standby
+        tab.goto(served.address)
+        tab.wait_for_selector(f"{box(demoted)} .copy.primary")
+        for name in ("witness", standby):
+            lab.run("power-off", name)
+
+        def is_demoted() -> bool:
+            (instance,) = lab.state()["instances"]
+            return any(copy["node"] == demoted and copy["in_recovery"] for copy in instance["copies"])
+
+        wait_for(is_demoted, "the demotion", every=1)
+        state = lab.state()
+        assert "primary" not in {copy["role"] for copy in state["instances"][0]["copies"]}
+        assert state["findings"][0]["code"] in {"writes-down", "writes-unknown"}
+        tab.wait_for_selector(".copy.primary", state="detached")
+        assert not tab.query_selector(".pill.good")
