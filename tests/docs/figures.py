@@ -24,6 +24,16 @@ def measured(name: str) -> str:
     return "\n".join([*lines, "", f"Measured by {', '.join(map(_source, by_command.values()))}."])
 
 
+def outages(name: str) -> str:
+    """Return a narrow table with only the write outages of a measured table, and below it what gave its figures."""
+    rows = [row for row in RESULTS if row.table == name]
+    lines = [_line("writes stop for", *rows[0].figures), _line("---", *["---:"] * len(rows[0].figures))]
+    for row in rows:
+        cells = (text.partition(",")[0].replace(" to ", "\N{EN DASH}") for text in row.figures.values())
+        lines.append(_line(row.row, *cells))
+    return "\n".join([*lines, "", f"Measured by {_source(rows)}."])
+
+
 def split_cells(figures: Mapping[str, str]) -> dict[str, str]:
     """Give the write outage and the time until commits are synchronous a column each."""
     cells = {}

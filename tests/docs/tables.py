@@ -8,7 +8,7 @@ from itertools import groupby
 from pathlib import Path
 from typing import get_type_hints
 
-from tests.docs.figures import measured
+from tests.docs.figures import measured, outages
 from tests.docs.keys import fixed_keys, topology_keys
 from tests.docs.ports import PORT_COLUMNS, list_port_rows
 from tests.docs.states import list_path_rows, list_state_rows
@@ -138,4 +138,4 @@ TABLES: Mapping[str, Callable[[], str]] = {
 def made(name: str) -> str:
     """Return what stands in a page by this name: a table, or measured figures."""
     kind, _, rest = name.partition(": ")
-    return measured(rest) if kind == "measured" else TABLES[name]()
+    return {"measured": measured, "outages": outages}[kind](rest) if rest else TABLES[name]()
