@@ -57,7 +57,6 @@ EXEMPT = {
     "trials/faults/inside/wal_client.py __init__": "a physical replication connection, which runs no SQL",
     "ui/cli/archive.py _restore_aside": "a hint",
     "ui/cli/connect.py psql": "the user's own session",
-    "ui/cli/main.py FIRST_COMMANDS": "the names of commands",
 }
 """Unit → why it needs no options."""
 COPIES = "node/agent/Common.pm", "node/agent/caught_up.py"

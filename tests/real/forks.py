@@ -18,7 +18,7 @@ from tuchanka.ui.cli.main import COMMANDS
 
 PROGRAM = Path(sys.executable).with_name("tuchanka")
 _forks = multiprocessing.get_context("forkserver")
-set_forkserver_preload(["__main__", *(f"tuchanka.ui.cli.{one}" for modules in COMMANDS.values() for one in modules)])
+set_forkserver_preload(["__main__", *(f"tuchanka.ui.cli.{module}" for module in COMMANDS)])
 
 
 def capture(

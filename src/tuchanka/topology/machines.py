@@ -93,7 +93,7 @@ class Ssh:
         Mapping[str, str],
         Key(
             "servers only: the SSH destination of each machine, if it differs from the machine's name: `pg1 = "
-            '"me@db1"`',
+            '"me@pg1"`',
             "SshHost",
             names="HostName",
             default={},

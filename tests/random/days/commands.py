@@ -79,7 +79,7 @@ def run_command(lab: Path, words: Sequence[str], preparations: Sequence[Callable
 @cache
 def load_program() -> None:
     """Import once what each command would import."""
-    names = [f"tuchanka.ui.cli.{name}" for modules in COMMANDS.values() for name in modules]
+    names = [f"tuchanka.ui.cli.{name}" for name in COMMANDS]
     names += (module.name for module in pkgutil.walk_packages(pacemaker.__path__, f"{pacemaker.__name__}."))
     for name in names:
         import_module(name)

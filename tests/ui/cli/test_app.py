@@ -8,10 +8,11 @@ from typer.core import TyperGroup
 from typer.main import get_command
 
 from tests.conftest import ROOT
-from tuchanka.ui.cli.main import COMMANDS, FIRST_COMMANDS, globals_first, main, program
+from tests.docs import commands as documented
+from tuchanka.ui.cli.main import COMMANDS, globals_first, main, program
 from tuchanka.ui.cli.options import called
 
-MODULES = [names.split() for modules in COMMANDS.values() for names in modules.values()]
+MODULES = [names.split() for names in COMMANDS.values()]
 
 
 def commands(asked: str) -> list[str]:
@@ -52,21 +53,31 @@ def test_clearer_words_are_understood_and_old_ones_go_on(typed: str, understood:
     assert globals_first(typed.split()) == understood.split()
 
 
-def test_the_first_page_names_what_one_begins_with(capsys: pytest.CaptureFixture[str]):
-    assert main([]) == 2
-    said = capsys.readouterr().out
-    assert max(map(len, said.splitlines())) <= 80
-    for line in said.splitlines():
-        if line.startswith("  "):
-            assert globals_first([line.split()[0]])[0] in commands("")
+@pytest.mark.parametrize(("arguments", "status"), [([], 2), (["--help"], 0), (["-h"], 0), (["--json", "--help"], 0)])
+def test_the_help_fits_one_screen(arguments: list[str], status: int, capsys: pytest.CaptureFixture[str]):
+    assert main(arguments) == status
+    lines = capsys.readouterr().out.splitlines()
+    assert lines[0].startswith("tuchanka keeps PostgreSQL available")
+    assert len(lines) < 24  # the prompt takes the last line
+    assert max(map(len, lines)) <= 80
+    named = {line.split()[0].rstrip(",") for line in lines if line.startswith("  ")}
+    assert {"init", "status", "switchover", "restore"} <= named <= set(commands(""))
 
 
-def test_the_help_begins_with_the_ten_commands_of_a_first_deployment(capsys: pytest.CaptureFixture[str]):
-    assert main(["--help"]) == 0
-    panels = [re.findall(r"(?m)^│ ([a-z][a-z-]*) ", panel) for panel in capsys.readouterr().out.split("╭")]
-    first, second, *_ = filter(None, panels)
-    assert (len(first), tuple(first)) == (10, FIRST_COMMANDS)
-    assert "up" in second
+def test_help_all_lists_each_command_once(capsys: pytest.CaptureFixture[str]):
+    assert main(["--help-all"]) == 0
+    text = capsys.readouterr().out
+    assert sorted(re.findall(r"(?m)^  ([a-z][a-z-]*) ", text)) == sorted(commands(""))
+    assert "  --without-majority  " in text
+    assert max(map(len, text.splitlines())) <= 80
+
+
+def test_each_help_has_room_for_its_descriptions_and_uses_the_manuals_names(capsys: pytest.CaptureFixture[str]):
+    for name in filter(None, documented.COMMANDS):
+        assert main([*name.split(), "--help"]) == 0
+        text = capsys.readouterr().out
+        assert max(map(len, text.splitlines())) <= 80, name
+        assert not re.search(r"(?m)^ {35}|\[/]|<bool>|krogan|tuchanka\d|--topology my", text), name
 
 
 @pytest.mark.parametrize("content", [None, ""])
@@ -82,12 +93,6 @@ def test_the_command_that_an_error_suggests_prints_the_recommended_example(
     assert capsys.readouterr().out == (ROOT / "examples/servers.toml").read_text()
 
 
-@pytest.mark.parametrize("command", ["restore", "cluster start"])
-def test_flags_are_shown_without_a_type(command: str, capsys: pytest.CaptureFixture[str]):
-    assert main([*command.split(), "-h"]) == 0
-    assert "<bool>" not in capsys.readouterr().out
-
-
 def test_the_program_is_called_as_it_was_found(monkeypatch: pytest.MonkeyPatch, tmp_path: Path):
     program = tmp_path / ".venv" / "bin" / "tuchanka"
     program.parent.mkdir(parents=True)
@@ -98,10 +103,3 @@ def test_the_program_is_called_as_it_was_found(monkeypatch: pytest.MonkeyPatch, 
     assert called() == ".venv/bin/tuchanka"
     monkeypatch.setenv("PATH", str(program.parent))
     assert called() == "tuchanka"
-
-
-def test_the_quick_help_is_that_of_the_whole_program(capsys: pytest.CaptureFixture[str]):
-    assert main(["--json", "--help"]) == 0  # another argument makes it load every command
-    whole = capsys.readouterr().out
-    assert main(["--help"]) == 0
-    assert capsys.readouterr().out == whole

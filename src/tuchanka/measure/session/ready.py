@@ -541,7 +541,7 @@ def _check_roles(primaries: Sequence[Seen], standbys: Sequence[Standby]) -> Iter
         else:
             yield Finding("cluster", f"{names} are primaries of different clusters", "check one cluster at a time")
     elif not primaries:
-        yield Finding("stopped", "no primary answers", "list every host: host=pg1,pg2,pg3")
+        yield Finding("stopped", "no primary answers", "list every host: host=pg1,pg2")
     elif not standbys and not primaries[0].facts.get("service"):
         others = ", ".join(row["name"] for row in primaries[0].facts.get("fed", ()) if row["name"])
         feeds = f"; {others} can't take over" if others else ""

@@ -39,7 +39,7 @@ def accept_servers(
     This command deploys, switches over, resets the primary, updates and reboots. It refuses servers that hold data.
     The exit status is 1 if the test fails.
 
-    Example: [bold]tuchanka --topology my.toml acceptance --clean-up[/]
+    Example: [bold]tuchanka acceptance --clean-up[/]
     """
     call, options = call_of(context), settings(context)
     folder = new_folder(out, "acceptance")

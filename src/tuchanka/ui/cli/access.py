@@ -35,7 +35,7 @@ def execute(
 ) -> None:
     """Run a command as root on a machine, and exit with its status.
 
-    Example: [bold]tuchanka exec witness -- uptime[/]
+    Example: [bold]tuchanka exec qw -- uptime[/]
     """
     words = _words(command)
     if not words:
@@ -85,7 +85,7 @@ def logs(
 ) -> None:
     """Show the systemd journal of a machine.
 
-    Example: [bold]tuchanka logs tuchanka2a --follow[/]
+    Example: [bold]tuchanka logs pg1 --follow[/]
     """
     if console:
         typer.echo(open_lab(call_of(context)).machine(node).console_log(), nl=False)

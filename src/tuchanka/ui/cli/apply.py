@@ -62,7 +62,7 @@ def apply(
 
     This command deploys to bare servers, and changes the settings, nodes, instances and fencing of running clusters.
 
-    Example: [bold]tuchanka --topology my.toml apply[/]
+    Example: [bold]tuchanka apply[/]
     """
     output = _ApplyOutput(as_json=settings(context).json, is_unattended=bool(yes))
     applied = open_for_command(call_of(context), output).apply(

@@ -156,7 +156,7 @@ def archive_backup(
 ) -> None:
     """Take a backup now.
 
-    Example: [bold]tuchanka archive backup krogan2 --full[/]
+    Example: [bold]tuchanka archive backup shop --full[/]
     """
     # No lock is taken: a backup may take hours, and a node may have to be repaired meanwhile.
     deployment = open_as_deployed(call_of(context))
@@ -180,7 +180,7 @@ def archive_begin(context: typer.Context, instance: OneInstance, dry_run: DryRun
 
     Use it if another deployment of the same name has an archive that you won't restore. No archive is deleted.
 
-    Example: [bold]tuchanka archive begin krogan2[/]
+    Example: [bold]tuchanka archive begin shop[/]
     """
     with lock_deployment(call_of(context)) as deployment:
         cluster, chosen = select_archived_instances(deployment, instance)[0]
@@ -262,7 +262,7 @@ def archive_restore(
 
     Without --aside, the instance stops, and the recovered state replaces its data.
 
-    Example: [bold]tuchanka archive restore krogan2 --at 2026-11-27T14:05 --aside NODE:5499[/]
+    Example: [bold]tuchanka archive restore shop --at 2027-01-31T14:05 --aside pg2:5499[/]
     """
     archive_path = archive_path.rstrip("/")
     if aside is not None and (stop_clients or in_place):
@@ -388,7 +388,7 @@ def archive_discard(
 ) -> None:
     """Delete a temporary server that was restored with --aside.
 
-    Example: [bold]tuchanka archive discard krogan2 tuchanka2b[/]
+    Example: [bold]tuchanka archive discard shop pg2[/]
     """
     with lock_deployment(call_of(context)) as deployment:
         cluster = deployment.topology.cluster_with_instance(instance)

@@ -199,7 +199,7 @@ def try_faults(
 ) -> None:
     """Inject faults, measure the outages, and repair the cluster after each trial.
 
-    Example: [bold]tuchanka test tuchanka2 --fault power-off --rounds 5[/]
+    Example: [bold]tuchanka test prod --fault power-off --rounds 5[/]
     """
     topology, _ = load_topology(call_of(context, yes=bool(yes)))
     refuse_errors(call_of(context), topology, existing=is_built_from(call_of(context), topology))
@@ -391,7 +391,7 @@ def patience(
     This command pauses the primary's machine, network link and storage for 50 ms to 25 s. It reports which durations
     cause a failover, and the write downtime.
 
-    Example: [bold]tuchanka patience tuchanka2[/]
+    Example: [bold]tuchanka patience prod[/]
     """
     kinds = (kind,) if kind else KINDS
     wanted = None if load is None else Load.of(load)

@@ -52,7 +52,7 @@ def restore(
 
     To restore a backup, see [bold]archive restore[/].
 
-    Example: [bold]tuchanka restore tuchanka2a --dry-run[/]
+    Example: [bold]tuchanka restore pg1 --dry-run[/]
     """
     deployment = open_for_command(call_of(context, yes=yes), _RestoreOutput(node, settings(context).json, dry_run))
     deployment.restore(

@@ -136,7 +136,7 @@ def psql(
 ) -> None:
     """Run psql on an instance's primary, as the superuser.
 
-    Example: [bold]tuchanka psql krogan2 -- -c 'select now()'[/]
+    Example: [bold]tuchanka psql shop -- -c 'select now()'[/]
     """
     deployment = open_as_deployed(call_of(context))
     cluster = deployment.topology.cluster_with_instance(instance)

@@ -36,7 +36,7 @@ def detach(
 
     The replica becomes a single server, and the cluster stops for good. With --at, the cluster keeps serving.
 
-    Example: [bold]tuchanka --topology my.toml detach far[/]
+    Example: [bold]tuchanka detach far[/]
     """
     call, as_json = call_of(context), settings(context).json
     if disaster and at is not None:

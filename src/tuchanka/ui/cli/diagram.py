@@ -34,7 +34,7 @@ def diagram(
 ) -> None:
     """Draw clusters as SVG; --json prints the diagram's data.
 
-    Example: [bold]tuchanka diagram tuchanka4 > tuchanka4.svg[/]
+    Example: [bold]tuchanka diagram prod > prod.svg[/]
     """
     topology, _ = load_topology(call_of(context))
     chosen = select_clusters(topology, clusters)

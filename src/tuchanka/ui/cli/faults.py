@@ -62,7 +62,7 @@ def fault_inject(
 ) -> None:
     """Inject a fault into a lab.
 
-    Example: [bold]tuchanka fault inject power-off tuchanka2a[/]
+    Example: [bold]tuchanka fault inject power-off pg1[/]
     """
     open_for_command(call_of(context), Output()).inject(name, target)
 

@@ -32,7 +32,7 @@ def fence(
 ) -> None:
     """Fence a node through Pacemaker, or test its fencing device.
 
-    Example: [bold]tuchanka fence tuchanka2a --dry-run[/]
+    Example: [bold]tuchanka fence pg1 --dry-run[/]
     """
     with lock_deployment(call_of(context)) as deployment:
         holds = _try(context, deployment, node) if dry_run else _fence(context, deployment, node, yes=yes)

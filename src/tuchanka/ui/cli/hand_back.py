@@ -23,7 +23,7 @@ def hand_back(
 
     The server keeps all commits, and restarts once with its own files and unit.
 
-    Example: [bold]tuchanka --topology my.toml hand-back[/]
+    Example: [bold]tuchanka hand-back[/]
     """
     call, as_json = call_of(context), settings(context).json
     topology, _ = load_topology(call)

@@ -89,7 +89,7 @@ def init(
 
     The exit status is 1 if a server has to be prepared before [bold]apply[/].
 
-    Example: [bold]tuchanka init pg1 pg2 qw --vip 10.0.0.100 --sites dc1,dc2,dc3[/]
+    Example: [bold]tuchanka init pg1 pg2 qw --instance shop --vip 10.0.0.100[/]
     """
     call = settings(context)
     file = call.topology or DEFAULT_FILE

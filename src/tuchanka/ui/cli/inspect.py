@@ -263,7 +263,7 @@ def check(
 
     The exit status is 1 if there is an error; warnings don't affect it.
 
-    Example: [bold]tuchanka check --topology my.toml[/]
+    Example: [bold]tuchanka check[/]
     """
     if form != "text":
         _check_for(context, form, offline=offline)

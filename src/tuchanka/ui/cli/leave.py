@@ -30,7 +30,7 @@ def leave(
 
     The primary restarts once. Data directories, archives and packages stay.
 
-    Example: [bold]tuchanka --topology my.toml leave[/]
+    Example: [bold]tuchanka leave[/]
     """
     call, as_json = call_of(context), settings(context).json
     topology, _ = load_topology(call)

@@ -45,7 +45,7 @@ def up(
 ) -> None:
     """Create, start or repair clusters until they are healthy.
 
-    Example: [bold]tuchanka up tuchanka2[/]
+    Example: [bold]tuchanka up prod[/]
     """
     stages = {"create": pipeline.create, "install": pipeline.install, "setup": pipeline.setup}
     if until:

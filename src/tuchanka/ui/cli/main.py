@@ -10,9 +10,10 @@ from importlib import import_module
 from itertools import takewhile
 from pathlib import Path
 from types import ModuleType
-from typing import Annotated, Any, cast
+from typing import Annotated, Any
 
 import typer
+from typer._click.exceptions import NoArgsIsHelpError
 from typer.core import TyperGroup
 from typer.exceptions import Abort, Exit, TyperException
 from typer.main import get_command
@@ -20,64 +21,55 @@ from typer.main import get_command
 import tuchanka
 from tuchanka.base.errors import HostError, InputError, TuchankaError
 from tuchanka.machines import logbook
+from tuchanka.ui.cli.help import FIRST_SCREEN, PURPOSE, format_all_commands, use_plain_layout
 from tuchanka.ui.cli.options import Globals, settings, worded
 
 HELP = ["--help", "-h"]
 
-# Heading → module → its commands. A command is the module's function of that name, or its group ``NAME_app``.
-COMMANDS: Mapping[str, Mapping[str, str]] = {
-    "Deploy and operate": {
-        "init": "init",
-        "status": "status",
-        "mon": "mon",
-        "plan": "plan",
-        "apply": "apply",
-        "forget": "forget",
-        "hand_back": "hand-back",
-        "leave": "leave",
-        "serve": "serve",
-        "clusters": "restore cluster",
-        "operations": "switchover standby unstandby maintenance",
-        "replicas": "replicas",
-        "detach": "detach",
-        "moves": "move",
-        "update": "update reboot",
-        "upgrade": "upgrade",
-        "fence": "fence",
-        "watchdog": "watchdog",
-        "acceptance": "acceptance",
-    },
-    "Monitoring, archive and accounts": {
-        "archive": "archive",
-        "staging": "staging",
-        "monitoring": "alarms metrics notify",
-        "events": "events",
-        "jobs": "jobs",
-        "roles": "roles",
-    },
-    "The host and the topology": {
-        "adopt": "adopt",
-        "inspect": "doctor topology check timing render",
-        "diagram": "diagram",
-    },
-    "Any PostgreSQL": {"try_": "try", "measure": "measure", "ready": "ready"},
-    "Measuring": {
-        "campaign": "demo test patience",
-        "reports": "report",
-        "explain": "explain",
-        "heartbeat": "heartbeat",
-        "anomalies": "anomalies",
-        "faults": "fault",
-    },
-    "Labs": {
-        "machines": "up image create install setup snapshots snapshot rollback destroy power-on shut-down power-off"
-    },
-    "Machines and shell": {
-        "connect": "uri psql",
-        "access": "exec ssh logs hosts ssh-config",
-        "completion": "completion",
-    },
+COMMANDS: Mapping[str, str] = {
+    "init": "init",
+    "status": "status",
+    "mon": "mon",
+    "plan": "plan",
+    "apply": "apply",
+    "forget": "forget",
+    "hand_back": "hand-back",
+    "leave": "leave",
+    "serve": "serve",
+    "clusters": "restore cluster",
+    "operations": "switchover standby unstandby maintenance",
+    "replicas": "replicas",
+    "detach": "detach",
+    "moves": "move",
+    "update": "update reboot",
+    "upgrade": "upgrade",
+    "fence": "fence",
+    "watchdog": "watchdog",
+    "acceptance": "acceptance",
+    "archive": "archive",
+    "staging": "staging",
+    "monitoring": "alarms metrics notify",
+    "events": "events",
+    "jobs": "jobs",
+    "roles": "roles",
+    "adopt": "adopt",
+    "inspect": "doctor topology check timing render",
+    "diagram": "diagram",
+    "try_": "try",
+    "measure": "measure",
+    "ready": "ready",
+    "campaign": "demo test patience",
+    "reports": "report",
+    "explain": "explain",
+    "heartbeat": "heartbeat",
+    "anomalies": "anomalies",
+    "faults": "fault",
+    "machines": "up image create install setup snapshots snapshot rollback destroy power-on shut-down power-off",
+    "connect": "uri psql",
+    "access": "exec ssh logs hosts ssh-config",
+    "completion": "completion",
 }
+"""A module → its commands. A command is the module's function of that name, or its group ``NAME_app``."""
 FUNCTIONS = {
     "acceptance": "accept_servers",
     "exec": "execute",
@@ -88,28 +80,20 @@ FUNCTIONS = {
 """The functions that are not named after their commands."""
 PASSING_OPTIONS = {"exec", "ssh", "psql"}
 """The commands that leave all words after their first argument to another program."""
-FIRST_HEADING = "Start here"
-FIRST_COMMANDS = ("demo", "init", "plan", "apply", "status", "uri", "psql", "notify", "switchover", "destroy")
-HEADINGS = {
-    **{
-        name: heading for heading, modules in COMMANDS.items() for names in modules.values() for name in names.split()
-    },
-    "up": "Deploy and operate",
-    **dict.fromkeys(FIRST_COMMANDS, FIRST_HEADING),
-}
 
 
 class Program(TyperGroup):
-    """The root command, whose help begins with the commands of a first deployment."""
+    """The root command, whose help is one screen."""
 
-    def __init__(self, **attributes: Any) -> None:
-        super().__init__(**attributes)
-        for name, command in self.commands.items():
-            cast("TyperGroup", command).rich_help_panel = HEADINGS[name]
+    def get_help(self, ctx: Any) -> str:
+        """Return the text of ``--help``."""
+        return FIRST_SCREEN.rstrip()
 
-    def list_commands(self, ctx: Any) -> list[str]:
-        """Return the names of the loaded commands in the order of the help."""
-        return [name for name in dict.fromkeys((*FIRST_COMMANDS, *HEADINGS)) if name in self.commands]
+
+def _show_all_commands(show: bool) -> None:
+    if show:
+        typer.echo(format_all_commands(), nl=False)
+        raise typer.Exit
 
 
 def _version(show: bool) -> None:
@@ -132,6 +116,10 @@ def options(
             "--without-majority", help="Change servers even if most of them are unreachable and can't be locked."
         ),
     ] = False,
+    help_all: Annotated[
+        bool,
+        typer.Option("--help-all", callback=_show_all_commands, is_eager=True, help="List all commands by task."),
+    ] = False,
     version: Annotated[
         bool, typer.Option("--version", callback=_version, is_eager=True, help="Print the version.")
     ] = False,
@@ -148,10 +136,7 @@ def _create_app() -> typer.Typer:
     return typer.Typer(
         name="tuchanka",
         cls=Program,
-        help="Deploys fault-tolerant PostgreSQL clusters, breaks them on purpose, and measures what happens.\n\n"
-        "Example: [bold]tuchanka init pg1 pg2 qw[/], then [bold]tuchanka --topology my.toml apply[/]",
-        epilog="--lab, --topology and --json may also follow the command. "
-        "Exit status: 0 success, 1 a problem was found, 2 invalid input, 3 the command failed.",
+        help=f"{PURPOSE}\n\nExample: [bold]tuchanka init pg1 pg2 qw --instance shop[/], then [bold]tuchanka apply[/]",
         add_completion=False,
         context_settings={"help_option_names": HELP},
         rich_markup_mode="rich",
@@ -160,22 +145,12 @@ def _create_app() -> typer.Typer:
     )
 
 
-def outline_program() -> typer.Typer:
-    """Return the program with only the summaries of its commands: enough for ``--help``, and no module is loaded."""
-    app = _create_app()
-    described = json.loads((Path(__file__).parents[1] / "completion" / "commands.json").read_text(encoding="utf-8"))
-    for name, command in described["commands"].items():
-        app.command(name, help=command["summary"])(lambda: None)
-    return app
-
-
 def program(command: str = "") -> typer.Typer:
     """Return the Typer app with only ``command``, for a faster start; with all commands if it is empty or unknown."""
     app = _create_app()
-    for modules in COMMANDS.values():
-        for module, names in modules.items():
-            if command not in HEADINGS or command in names.split():
-                _add_commands(app, import_module(f"tuchanka.ui.cli.{module}"), names.split())
+    owners = [module for module, names in COMMANDS.items() if command in names.split()]
+    for module in owners or COMMANDS:
+        _add_commands(app, import_module(f"tuchanka.ui.cli.{module}"), COMMANDS[module].split())
     return app
 
 
@@ -189,34 +164,6 @@ def _add_commands(app: typer.Typer, module: ModuleType, names: Sequence[str]) ->
             app.command(name, context_settings=parsing)(function)
 
 
-BEGIN = """\
-tuchanka measures how long writes stop when your PostgreSQL fails over, and
-which commits are lost. It also builds clusters, breaks them, and repairs them.
-
-For your servers (with --topology FILE):
-  init HOST HOST HOST  write the topology of the recommended cluster
-  plan                 show what apply would change
-  apply                deploy or change the cluster
-  switchover INSTANCE  move the primary to a standby
-
-For an application (needs PostgreSQL's server programs, but no root):
-  try                  fail over a throwaway pair, and test your client
-
-For an existing cluster (CONNINFO is a connection string, as for psql):
-  measure CONNINFO     measure write outages and lost commits
-  ready CONNINFO       check whether each standby could take over now
-  adopt HOST...        read the topology by SSH, for status, check and timing
-
-For a lab (clusters in containers on this machine):
-  demo                 build a cluster, cut its primary's power, and report
-  up                   create, start or repair clusters until they are healthy
-  status               show the health of the clusters, and how to fix problems
-  test CLUSTER         measure every fault
-  rejoin NODE          bring a failed node back as a standby
-  destroy              delete the lab
-
-'tuchanka --help' lists all commands; 'tuchanka COMMAND --help' has the details.
-"""
 # Aliases of commands.
 WORDS: Mapping[tuple[str, ...], tuple[str, ...]] = {
     ("rejoin",): ("restore",),
@@ -241,7 +188,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # ends like Ctrl-C: heals, and says so
     arguments = list(sys.argv[1:] if argv is None else argv)
     if not arguments:
-        sys.stdout.write(BEGIN)
+        sys.stdout.write(FIRST_SCREEN)
         return InputError.exit_status
     with logbook.keeping(_command_of(arguments), logbook.USERS_LOGS):
         return _outcome(arguments)
@@ -254,9 +201,7 @@ def _outcome(arguments: list[str]) -> int:
         status = _run_command(globals_first(arguments), global_options)
         sys.stdout.flush()
     except TyperException as error:
-        what = error.format_message().rstrip(".") or "a command is missing"
-        command = getattr(getattr(error, "ctx", None), "command_path", None) or "tuchanka"
-        return _say(InputError(what, hint=f"see '{command} --help'"), arguments)
+        return _report_usage_error(error, arguments)
     except TuchankaError as error:
         error.hint = worded(global_options, error.hint)
         return _say(error, arguments)
@@ -278,14 +223,26 @@ def _outcome(arguments: list[str]) -> int:
     return status
 
 
+def _report_usage_error(error: TyperException, arguments: list[str]) -> int:
+    """Print a parser's error, and return its exit status; a group without a command first lists its commands."""
+    what = error.format_message().rstrip(".")
+    if isinstance(error, NoArgsIsHelpError):
+        typer.echo(error.format_message())
+        what = "a command is missing"
+    command = getattr(getattr(error, "ctx", None), "command_path", None) or "tuchanka"
+    option = "--help-all" if command == "tuchanka" else "--help"
+    return _say(InputError(what, hint=f"see '{command} {option}'"), arguments)
+
+
 def _run_command(arguments: list[str], ours: Globals) -> int:
     """Run a command and return its exit status; the global options are stored in ``ours``.
 
     Calling the Typer app instead would turn Ctrl-C and a closed pipe into Typer's own exit statuses.
     """
-    needs_no_command = len(arguments) == 1 and arguments[0] in {*HELP, "--version"}
-    command = get_command(outline_program() if needs_no_command else program(_command_of(arguments)))
-    _without_types_of_flags(command)
+    name = _command_of(arguments)
+    is_about_program = not name and not {*HELP, "--help-all", "--version"}.isdisjoint(arguments)
+    command = get_command(_create_app() if is_about_program else program(name))
+    use_plain_layout(command)
     gc.freeze()  # see ``entry``
     gc.enable()
     try:
@@ -294,15 +251,6 @@ def _run_command(arguments: list[str], ours: Globals) -> int:
     except Exit as end:
         return end.exit_code
     return 0
-
-
-def _without_types_of_flags(command: Any) -> None:
-    """Remove the type placeholder from the help of all flags, such as ``--yes``, in a command and its subcommands."""
-    for option in command.get_params(typer.Context(command, help_option_names=HELP)):
-        if getattr(option, "is_flag", False):
-            option.metavar = ""
-    for inner in getattr(command, "commands", {}).values():
-        _without_types_of_flags(inner)
 
 
 def _command_of(arguments: list[str]) -> str:
@@ -325,7 +273,7 @@ def globals_first(arguments: list[str]) -> list[str]:
         if word in WITH_VALUE:
             value = next(words, None)
             if value is None:
-                raise InputError(f"Option {word!r} requires an argument", hint="see 'tuchanka --help'")
+                raise InputError(f"Option {word!r} requires an argument", hint="see 'tuchanka --help-all'")
             global_words += [word, value]
         elif word in FLAGS or word.startswith(tuple(f"{name}=" for name in WITH_VALUE)):
             global_words.append(word)

@@ -50,7 +50,7 @@ def move_plan(
 ) -> None:
     """Check a move of databases to another instance, and show its obstacles and side effects.
 
-    Example: [bold]tuchanka move plan krogan2.shop --to krogan4[/]
+    Example: [bold]tuchanka move plan shop.orders --to shop2[/]
     """
     deployment = open_as_deployed(call_of(context))
     asked = run(find_request(deployment, what, to))
@@ -75,7 +75,7 @@ def move_start(
 ) -> None:
     """Copy the databases to the target, and keep replicating their changes.
 
-    Example: [bold]tuchanka move start krogan2.shop --to krogan4[/]
+    Example: [bold]tuchanka move start shop.orders --to shop2[/]
     """
     with _held_in_turn(context) as held, TerminalProgress() as progress:
         move = run(moving.start_move(held, what, to, progress))
@@ -149,7 +149,7 @@ def move_cut(
 ) -> None:
     """Cut over to the target; the source then replicates from the target.
 
-    Example: [bold]tuchanka move cut krogan2.shop[/]
+    Example: [bold]tuchanka move cut shop.orders[/]
     """
     _hand(context, what, budget, back=False, take_vip=take_vip, yes=yes)
 
@@ -158,7 +158,7 @@ def move_cut(
 def move_back(context: typer.Context, what: What, budget: Budget = 2.0, yes: LoseSlots = False) -> None:
     """Cut back to the source, keeping all writes since the cutover.
 
-    Example: [bold]tuchanka move back krogan2.shop[/]
+    Example: [bold]tuchanka move back shop.orders[/]
     """
     _hand(context, what, budget, back=True, yes=yes)
 
@@ -203,7 +203,7 @@ def show_comparison(rows: int, differences: Sequence[Difference]) -> None:
 def move_finish(context: typer.Context, what: What, yes: Yes = False) -> None:
     """End a move, and drop the inactive copy of the databases.
 
-    Example: [bold]tuchanka move finish krogan2.shop[/]
+    Example: [bold]tuchanka move finish shop.orders[/]
     """
     with lock_deployment(call_of(context)) as held, TerminalProgress() as progress:
         deployment, move = run(moving.settle_move(held, record.find(held.path, what), progress))

@@ -37,7 +37,7 @@ def switchover(
 ) -> None:
     """Move an instance's primary to a standby, and measure the write outage.
 
-    Example: [bold]tuchanka switchover krogan2[/]
+    Example: [bold]tuchanka switchover shop[/]
     """
     deployment = open_for_command(call_of(context, yes=yes), _SwitchoverOutput(instance, settings(context).json))
     downtime = deployment.switchover(instance, to=to, prewarm_s=prewarm).downtime
@@ -84,7 +84,7 @@ def words(gap: Gap) -> str:
 def standby(context: typer.Context, node: Node, yes: LoseSlots = False) -> None:
     """Put a node in standby mode, which moves all primaries and VIPs off the node.
 
-    Example: [bold]tuchanka standby tuchanka2a[/]
+    Example: [bold]tuchanka standby pg1[/]
     """
     call = call_of(context, yes=yes)
     with lock_deployment(call) as deployment:
@@ -100,7 +100,7 @@ def standby(context: typer.Context, node: Node, yes: LoseSlots = False) -> None:
 def unstandby(context: typer.Context, node: Node, yes: AcceptLoss = False) -> None:
     """End a node's standby mode, and wait until the cluster is healthy.
 
-    Example: [bold]tuchanka unstandby tuchanka2a[/]
+    Example: [bold]tuchanka unstandby pg1[/]
     """
     call = call_of(context, yes=yes)
     with lock_deployment(call) as deployment:
@@ -118,7 +118,7 @@ def maintenance(
 ) -> None:
     """Turn a cluster's maintenance mode on or off; in that mode there is no failover.
 
-    Example: [bold]tuchanka maintenance on tuchanka2[/]
+    Example: [bold]tuchanka maintenance on prod[/]
     """
     with lock_deployment(call_of(context)) as deployment:
         chosen = deployment.topology.cluster(cluster)

@@ -34,7 +34,7 @@ def plan(
 
     Nothing is changed. The exit status is 1 if anything differs.
 
-    Example: [bold]tuchanka --topology my.toml plan[/]
+    Example: [bold]tuchanka plan[/]
     """
     if log:
         _show_log(context)

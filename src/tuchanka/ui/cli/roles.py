@@ -33,7 +33,7 @@ def sync(
 ) -> None:
     """Synchronise an instance's roles with the LDAP directory.
 
-    Example: [bold]tuchanka roles sync krogan2 --dry-run[/]
+    Example: [bold]tuchanka roles sync shop --dry-run[/]
     """
     deployment = open_as_deployed(call_of(context))
     cluster = deployment.topology.cluster_with_instance(instance)

@@ -94,7 +94,7 @@ def staging_refresh(
 
     The copy can't write to the archive, runs no jobs, opens no connections, and has none of production's passwords.
 
-    Example: [bold]tuchanka --topology my.toml staging refresh shop test1 --yes[/]
+    Example: [bold]tuchanka staging refresh shop test1 --yes[/]
     """
     deployment, copy = _open_copy(context, instance, host, directory, port, tuple(allow or ()))
     is_latest, zone = at is None and lsn is None, deployment.topology.timezone
@@ -134,7 +134,7 @@ def staging_remove(
 ) -> None:
     """Stop a staging copy, and delete its data.
 
-    Example: [bold]tuchanka --topology my.toml staging remove shop test1[/]
+    Example: [bold]tuchanka staging remove shop test1[/]
     """
     deployment, copy = _open_copy(context, instance, host, directory)
     exists = run(has_copy(deployment, copy))

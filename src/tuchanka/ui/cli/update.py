@@ -34,7 +34,7 @@ def update(
 ) -> None:
     """Update a cluster's packages node by node, the primary last, and then its replicas.
 
-    Example: [bold]tuchanka update tuchanka2[/]
+    Example: [bold]tuchanka update prod[/]
     """
     call = call_of(context, yes=yes)
     with lock_deployment(call) as deployment:
@@ -97,7 +97,7 @@ def reboot(
 ) -> None:
     """Reboot a node while the other nodes serve, and wait until it has rejoined.
 
-    Example: [bold]tuchanka reboot tuchanka2a[/]
+    Example: [bold]tuchanka reboot pg1[/]
     """
     call = call_of(context, yes=yes)
     with lock_deployment(call) as deployment:

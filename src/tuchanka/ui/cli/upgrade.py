@@ -47,7 +47,7 @@ def upgrade(
 ) -> None:
     """Upgrade an instance to a newer major version of PostgreSQL.
 
-    Example: [bold]tuchanka upgrade shop1 --to 17[/]
+    Example: [bold]tuchanka upgrade shop --to 17[/]
     """
     with lock_deployment(call_of(context, yes=yes)) as deployment:
         cluster = deployment.topology.cluster_with_instance(instance)
