@@ -1,6 +1,6 @@
 """Ordinary events under load, beside Patroni: ``sudo .venv/bin/python benchmarks/busy.py --out DIR``.
 
-``docs/reference/figures.md`` describes the method. The labs run in turn, for up to four hours, and are removed.
+``README.md`` describes the method. The labs run in turn, for up to four hours, and are removed.
 A run goes on with the series that ``DIR`` has, and records each table whose series are there. The exit status is 1
 if a goal is missed. A lost commit, or a pair that needs a command, ends the program.
 """

@@ -2,7 +2,7 @@
 
     sudo PYTHONPATH=. .venv/bin/python benchmarks/soak.py --out DIR
 
-``docs/reference/figures.md`` describes the method. The run rests before a node would reach its limit of rejoins.
+``README.md`` describes the method. The run rests before a node would reach its limit of rejoins.
 
 The exit status is 1 if a commit is lost, a check fails, an incident is not notified, or the pair needs a command for
 another reason than a documented limit. Each stop for a person is listed and then repaired. ``DIR`` gets the rounds,

@@ -11,7 +11,7 @@ import pytest
 from tests.conftest import ROOT, run
 from tests.patience import HANGS_S
 
-PAGE = (ROOT / "docs" / "how-to" / "pytest.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs" / "test.md").read_text(encoding="utf-8")
 PYTEST = (sys.executable, "-m", "pytest", "-W", "error", "-p", "tuchanka.ui.pytest_plugin")
 CODE = re.compile(r"^```python\n(.*?)^```", re.DOTALL | re.MULTILINE)
 EXAMPLES = "\n\n".join(CODE.findall(PAGE.partition("## Django")[0]))

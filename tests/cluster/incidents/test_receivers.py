@@ -27,7 +27,7 @@ from tuchanka.topology.load import parse
 from tuchanka.topology.monitoring import Receiver
 
 SERVERS = (ROOT / "tests/servers.toml").read_text()
-TABLES = re.findall(r"```\n(\[notify.*?)```", (ROOT / "docs/how-to/notify.md").read_text(), re.DOTALL)
+TABLES = re.findall(r"```\n(\[notify.*?)```", (ROOT / "docs/monitor.md").read_text(), re.DOTALL)
 TOPOLOGY = parse(SERVERS + "".join(TABLES), "servers.toml")
 ALERTMANAGER = shutil.which("prometheus-alertmanager") or shutil.which("alertmanager")
 

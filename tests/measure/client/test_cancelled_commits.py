@@ -1,4 +1,4 @@
-"""The advice of docs/how-to/applications.md on cancelled commits, with real drivers and a synchronous standby."""
+"""The advice of docs/applications.md on cancelled commits, with real drivers and a synchronous standby."""
 
 import asyncio
 import os
@@ -237,7 +237,7 @@ def test_the_client_of_the_trials_repeats_a_row_until_the_standby_has_it(own_ser
 
 
 def test_the_manual_the_examples_and_the_printed_advice_have_the_tested_retry() -> None:
-    manual = (ROOT / "docs/how-to/applications.md").read_text()
+    manual = (ROOT / "docs/applications.md").read_text()
     examples = [file.read_text() for file in (ROOT / "examples/clients").glob("*.*")]
     duplicate, cancelled = find_advice(["duplicate key value", "canceling wait for synchronous replication"])
     assert all(DO_UPDATE in text for text in (manual, *examples, duplicate, cancelled))

@@ -16,9 +16,7 @@ from tuchanka.ui.report.runs import Report, run_of
 ROOT = Path(__file__).parents[3]
 HERE = Path("/nothing/here")
 OURS = ROOT / "benchmarks" / "other-systems.toml"
-DOCUMENTED = (
-    (ROOT / "docs" / "how-to" / "report.md").read_text(encoding="utf-8").split("```toml\n")[1].split("```")[0]
-)
+DOCUMENTED = (ROOT / "docs" / "test.md").read_text(encoding="utf-8").split("```toml\n")[1].split("```")[0]
 
 
 def report(*systems: OtherSystem) -> Report:
@@ -37,7 +35,7 @@ def test_the_example() -> None:
 
 
 def test_the_documentation_is_an_example_that_can_be_read() -> None:
-    (one,) = parse(DOCUMENTED, where="docs/how-to/report.md")
+    (one,) = parse(DOCUMENTED, where="docs/test.md")
     assert one.of("tuchanka2", "power-off", "primary") == OtherFigure(39, 8, 21)
     assert one.of("tuchanka9", "power-off", "primary") == OtherFigure(28.8)
 
@@ -103,7 +101,7 @@ def test_a_file_that_is_wrong(text: str, words: str) -> None:
     with pytest.raises(InputError) as raised:
         parse(text, where="f")
     assert words in str(raised.value)
-    assert "docs/how-to/report.md" in str(raised.value)
+    assert "docs/test.md" in str(raised.value)
 
 
 def test_a_file_that_can_not_be_read(tmp_path: Path) -> None:

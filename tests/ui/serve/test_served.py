@@ -161,7 +161,7 @@ def test_the_page_is_live_behind_the_reverse_proxy_of_the_manual(tmp_path: Path,
     make = "openssl req -x509 -newkey rsa:2048 -nodes -keyout page.pem.key -out page.pem -subj /CN=page.test"
     subprocess.run(make.split(), cwd=tmp_path, capture_output=True, check=True, timeout=HANGS_S)
     front, back = reserve_port(), reserve_port()
-    manual = (ROOT / "docs/how-to/serve.md").read_text()
+    manual = (ROOT / "docs/monitor.md").read_text().partition("## Watch in a browser")[2]
     config = manual.partition("```text\n")[2].partition("```")[0].replace("/etc/haproxy", str(tmp_path))
     if prefix:
         config += f"    http-request deny unless {{ path_beg {prefix}/ }}\n"

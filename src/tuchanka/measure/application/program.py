@@ -24,6 +24,7 @@ CHECK_S = 0.1
 PROBE_S, OVERLAP_S = 10.0, 0.5
 """A probe is killed after ten seconds. Beside a probe that hangs, another starts after half a second."""
 OUTPUT_BYTES = 8192
+"""Only the last 8 KiB of a probe's output are read, and the first 8 KiB of each line of a client."""
 SPARED_PROBES = 3
 
 Wrap = Callable[[Sequence[str]], Sequence[str]]

@@ -6,6 +6,7 @@ from tuchanka.measure.application.attempts import ESCAPES, clean_line
 from tuchanka.measure.application.environment import mask_secrets
 
 FIRST_LINES, LAST_LINES, LONGEST_LINE = 200, 300, 300
+"""``client.log`` keeps the first 200 and the last 300 lines of a client or probe, each cut to 300 characters."""
 
 
 class Transcript:

@@ -16,6 +16,7 @@ POLL_S = 0.02
 LASTING_S = 1.0
 """A connection that has been idle or busy for so long is taken as it is."""
 NEXT_COMMIT_S = 5.0
+"""A command gets no strikes, so its failover waits at most this long for its next COMMIT."""
 STATISTICS_S = 11.0
 """An idle session reports its statistics after ten seconds."""
 STARTS = frozenset({Moment.STATEMENT, Moment.BEGIN})

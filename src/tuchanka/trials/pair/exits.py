@@ -47,7 +47,10 @@ def judge_ending(attempts: Sequence[Attempt], struck_at: float) -> Ending:
 
 
 async def can_finish(servers: Servers, client: Application, limit_s: float) -> bool:
-    """Run a client without any fault, and return whether it exits with status 0 within a limit."""
+    """Run a client without any fault, and return whether it exits with status 0 within a limit.
+
+    The trial allows twice the time that it has taken so far. A client that also exits here has finished its work.
+    """
     attempts: list[Attempt] = []
     environment = environment_for(servers.url, own_server=True) | servers.variables
     async with run_application(client, environment, "pair", attempts.append):

@@ -20,6 +20,7 @@ DOWNTIME_S = 1.0
 STALL_S = 0.5
 """How long a silent primary's kernel still acknowledges, so that a busy client is caught waiting for a reply."""
 LOSS_S = 1.0
+"""``lose-commits`` stops the replication for at least this long, and until the application has committed a write."""
 LISTENER_S = 2.0
 """How long a session with LISTEN may take to find out by a write that its server has become a standby."""
 STRIKES = 12

@@ -10,7 +10,7 @@ from tuchanka.base.files import printable, read_text
 from tuchanka.base.limits import parse_toml
 from tuchanka.measure.events.shape import LARGEST_FLOAT
 
-HINT = "docs/how-to/report.md explains the format"
+HINT = "docs/test.md explains the format"
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +55,7 @@ def read(file: Path) -> tuple[OtherSystem, ...]:
     """Read the data file.
 
     Raises:
-        InputError: it can't be read, or isn't as docs/how-to/report.md says.
+        InputError: it can't be read, or isn't as docs/test.md says.
     """
     return parse(read_text(file, hint="specify a data file"), where=str(file))
 
@@ -64,7 +64,7 @@ def parse(text: str, *, where: str) -> tuple[OtherSystem, ...]:
     """Return the systems of a data file's text.
 
     Raises:
-        InputError: it isn't as docs/how-to/report.md says.
+        InputError: it isn't as docs/test.md says.
     """
     try:
         table = parse_toml(text)
