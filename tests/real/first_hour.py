@@ -11,11 +11,10 @@ import pexpect
 
 from tests.real.lab import wait_for
 
-DOCS = Path(__file__).parents[2] / "docs"
-BLOCK = re.compile(r"((?:^(?!    ).+\n)+)\n((?:^    .+\n)+)", re.MULTILINE)
+BLOCK = re.compile(r"((?:^(?!    ).+\n)+)\n+((?:^    .+\n)+)", re.MULTILINE)
 IN_PSQL = "in `psql`, run"
 FINDS_SOMETHING = ("tuchanka alarms",)
-UNTIL_CTRL_C = {" serve ": "http://", " measure ": "was acknowledged"}
+UNTIL_CTRL_C = {" measure ": "was acknowledged"}
 """What a command that never ends has to show before the reader interrupts it."""
 AWAITED = {
     " power-off ": "sudo .venv/bin/tuchanka status | grep 'running alone on'",
@@ -23,17 +22,6 @@ AWAITED = {
 }
 """What has to succeed after a command before the reader goes on."""
 LONGEST_S = 900
-
-
-def section(page: str, heading: str = "") -> str:
-    """Return a page, or its part below a heading."""
-    text = (DOCS / page).read_text(encoding="utf-8")
-    return text.split(f"## {heading}\n")[1].split("\n## ")[0] if heading else text
-
-
-def first_pages() -> str:
-    """Return the tutorial."""
-    return section("tutorial/README.md")
 
 
 def commands(text: str) -> Iterator[tuple[str, str]]:
@@ -87,9 +75,9 @@ class Reader:
         parts = (text.partition("\n") for text in reversed(self.seen))
         return next(output for command, _, output in parts if words in command)
 
-    def follow(self, text: str, omit: tuple[str, ...] = ()) -> None:
+    def follow(self, text: str) -> None:
         """Run every command of a text; none may fail, and what is left running still runs at the end."""
-        found = [(paragraph, command) for paragraph, command in commands(text) if not command.startswith(omit)]
+        found = list(commands(text))
         statements = [command for paragraph, command in found if IN_PSQL in paragraph]
         with ExitStack() as terminals:
             beside = []

@@ -1,40 +1,46 @@
-"""Reads the commands of a runbook from the manual, so that a test runs what an administrator would type."""
+"""Reads commands from the manual, so that a test runs what an administrator would type.
+
+Write ``first, second = read_commands(PAGE, HEADING)``: tests/docs/test_commands_are_run.py looks for that statement,
+and for a use of each name.
+"""
 
 import re
 import shlex
 
 from tests.conftest import ROOT
 
-EMERGENCY = "emergency.md"
-INLINE = re.compile(r"`(?:tuchanka |(?=pcs ))([^`]+)`")
+PROGRAMS = "tuchanka|sudo|ssh|ssh-keygen|pcs|patronictl|crm_\\w+|journalctl|systemctl|pg_\\w+|apt-get|dnf|pipx"
+CODE = re.compile(r"^```(\w*)\n((?s:.*?))^```|^    (\S.*)|(\[?)`([^`]+)`", re.MULTILINE)
+
+
+def list_command_lines(text: str) -> list[str]:
+    """Return the lines of a text's shell blocks and the commands in its prose, in their order.
+
+    A command in the prose is one of ``PROGRAMS`` with arguments. The text of a link only refers to another section.
+    """
+    lines = []
+    for language, fenced, indented, bracket, inline in CODE.findall(text.replace("\\\n", "")):
+        if language in {"sh", "console"}:
+            lines += fenced.splitlines()
+        elif indented or (not bracket and re.match(rf"(/\S+/)?({PROGRAMS})\s", inline)):
+            lines.append(indented or inline)
+    return [" ".join(line.partition(" # ")[0].split()) for line in lines]
 
 
 def read_section(page: str, heading: str) -> str:
-    text = (ROOT / "docs/how-to" / page).read_text().replace("\\\n", "")
-    return re.split(r"\n#+ ", text.split(f"# {heading}\n")[1])[0]
+    """Return the text between a heading and the next heading of any level; the page's path is below docs/."""
+    text = (ROOT / "docs" / page).read_text(encoding="utf-8")
+    return re.split(r"\n##+ ", text.split(f"# {heading}\n")[1])[0]
 
 
 def read_commands(page: str, heading: str) -> list[list[str]]:
-    """Return the arguments of each tuchanka command in the code blocks of a section."""
-    lines = re.findall(r"^    tuchanka (?:--topology \S+ )?(.*)", read_section(page, heading), re.MULTILINE)
+    """Return the words of each command of a section; a command of tuchanka lacks the program's name."""
+    lines = list_command_lines(read_section(page, heading))
     assert lines, f"{page} has no commands under {heading}"
-    return [shlex.split(line, comments=True) for line in lines]
-
-
-def read_inline(heading: str) -> list[list[str]]:
-    """Return the commands in the text of a section for emergencies; a command of pcs keeps its first word."""
-    text = re.sub(r"^\| \[.*", "", read_section(EMERGENCY, heading), flags=re.MULTILINE)
-    return [*map(shlex.split, INLINE.findall(text))]
-
-
-def read_row(symptom: str) -> list[list[str]]:
-    """Return the commands that the table of emergencies has for a symptom."""
-    lines = (ROOT / "docs/how-to" / EMERGENCY).read_text().splitlines()
-    (row,) = (line for line in lines if line.startswith(f"| [{symptom}]"))
-    return [*map(shlex.split, INLINE.findall(row))]
+    return [shlex.split(line.removeprefix("tuchanka "), comments=True) for line in lines]
 
 
 def fill_in(words: list[str], **values: str) -> list[str]:
-    """Replace a command's placeholders; the example after ``--at`` counts as ``TIME``."""
+    """Replace a command's placeholders and example names; the example after ``--at`` counts as ``TIME``."""
     general = ("TIME" if before == "--at" else word for before, word in zip(["", *words], words, strict=False))
     return [values.get(word, word) for word in general]

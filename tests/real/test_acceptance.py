@@ -10,6 +10,7 @@ from tests.conftest import ROOT
 from tests.real.bed.driver import Bed
 from tests.real.deployed_pair import ARCHIVE, run_as_postgres
 from tests.real.lab import wait_for
+from tests.real.runbooks import fill_in, read_commands
 from tests.real.test_deploy_archive import wait_until_whole
 from tests.real.test_deploy_pair import is_synchronous
 from tests.real.test_deploy_upgrade import APPLY, new_bed
@@ -38,7 +39,9 @@ def deploy_afterwards(bed: Bed) -> None:
 def test_empty_servers_pass_and_used_servers_are_refused(stack: str, tmp_path: Path) -> None:
     out = tmp_path / "report"
     cleans_up = stack == "pacemaker"
-    command = ("acceptance", "--yes", "prod", "--out", str(out), *["--clean-up"] * cleans_up)
+    (words,) = read_commands("deploy.md", "Test the servers")
+    command = [word for word in fill_in(words, report=str(out)) if cleans_up or word != "--clean-up"]
+    command += ["--yes", "prod"]
     with new_bed(stack, "accept", tmp_path) as bed:
         topology = (ROOT / TOPOLOGIES[stack]).read_text() + ARCHIVE * cleans_up
         bed.file.with_name("passphrase").write_text("only the owner knows it\n")

@@ -1,4 +1,4 @@
-"""Every command of pcs that docs/how-to/admin.md names: what it does, and that nothing stays."""
+"""Every command of pcs that docs/operate.md#use-pcs-and-patronictl names: what it does, and that nothing stays."""
 
 import re
 import time

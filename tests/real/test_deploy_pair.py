@@ -87,7 +87,7 @@ def is_synchronous(bed: Bed) -> bool:
 
 
 def test_a_deployed_pair_keeps_every_commit_and_heals_after_a_power_loss(bed: Bed, chat: Path) -> None:
-    follow_deploy_page(bed, Path(PROGRAM).parent, until="What apply does")
+    follow_deploy_page(bed, Path(PROGRAM).parent, until="Connect")
     assert {"test pg1", "test pg2"} <= read_events(chat)
     wait_for(lambda: is_synchronous(bed), "a synchronous pair", every=1)
     bed.tuchanka("psql", "shop", "--", "-c", SCHEMA)

@@ -54,7 +54,10 @@ def reinstall_with_another_host_key(bed: Bed, node: str) -> None:
     said = bed.refuse(*APPLY, code="not-compared")
     sys.stdout.write(f"{said}\n")
     assert f"the host key of {node} has changed" in said
-    bed.run(*shlex.split(re.findall('"(ssh-keygen .*?)"', said)[0]))
+    remove_key, _ = read_commands("emergencies.md", "A server is lost")
+    advised = shlex.split(re.findall('"(ssh-keygen .*?)"', said)[0])
+    assert {*remove_key} < {*advised}  # the message adds the host and the file
+    bed.run(*advised)
     assert "fingerprint" in bed.refuse(*APPLY, code="not-compared")
     with bed.config.with_name("known_hosts").open("a") as known:
         known.write(f"{node} {key.with_suffix('.pub').read_text()}")
@@ -66,7 +69,7 @@ def recover_from_the_loss_of_both_nodes(bed: Bed) -> None:
     bed.run(*BED, "wipe", "pg1", "pg2")
     expect_blank(bed, "cluster-blank", "prod")
     before = bed.on("qw", checksums)
-    _, apply, recover, _ = read_commands("archive.md", "Recover after the loss of all nodes")
+    apply, recover, _ = read_commands("backup.md", "Recover on new servers")
     bed.refuse(*apply, code="not-confirmed")
     assert "qw: is taken over from another deployment" in bed.tuchanka(*apply, "--yes", "prod").stdout
     bed.tuchanka(*recover, "--yes")

@@ -10,17 +10,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import ROOT
 from tests.real.bed.driver import BED, Bed
 from tests.real.client import make_database
 from tests.real.lab import PROGRAM, wait_for
+from tests.real.runbooks import read_section
 from tests.real.test_deploy_pair import is_synchronous
 from tests.real.test_deploy_upgrade import APPLY, as_lab, primary, writing
 from tests.topologies import spell_out_example
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
-PAGE = ROOT / "docs/how-to/system-upgrade.md"
 MACHINES = ("pg1", "pg2", "qw")
 # Only Debian 13's glibc knows the lower case of U+A7CB, so the upgrade really breaks the index on lower().
 SCHEMA = r"""
@@ -59,7 +58,7 @@ def bed(tmp_path: Path) -> Iterator[Bed]:
 
 def read_steps(heading: str) -> list[str]:
     """Return the lines of a section's code blocks; a here-document stays with its command."""
-    section = PAGE.read_text().split(f"## {heading}\n")[1].split("\n## ")[0]
+    section = read_section("upgrade.md", heading)
     return list(map(textwrap.dedent, re.findall(r"(?m)^    (?:.*<<'END'\n(?:.*\n)*?    END|.+)", section)))
 
 

@@ -10,7 +10,7 @@ from tests.real.lab import RealLab, wait_for
 from tests.real.test_deploy_networks import APPLY, DROP, NODES
 from tests.real.test_deploy_pair import is_synchronous, new_pair_bed
 from tests.real.test_single_server import ask, find_lost, writing
-from tests.real.test_systems import PREPARE_EL, SERVERS, VIP, new_bed, wait_for_dnf_warning
+from tests.real.test_systems import SERVERS, VIP, new_bed, prepare_red_hat, wait_for_dnf_warning
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
@@ -73,7 +73,7 @@ def test_init_finds_a_direct_cable_whose_pair_survives_the_loss_of_either_link()
     """The servers have firewalld, with a zone for each interface."""
     with new_bed("direct-cable", "el9") as bed:
         for server in SERVERS:
-            bed.on(server, PREPARE_EL)
+            prepare_red_hat(bed, server)
         add_switch(bed, {"pg1": "10.77.6.0/31", "pg2": "10.77.6.1/31"})
         for node in NODES:
             bed.on(node, "sysctl net.ipv4.conf.all.rp_filter=1 && firewall-cmd --zone=internal --add-interface=eth1")

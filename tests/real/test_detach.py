@@ -16,7 +16,7 @@ from tests.real.bed.story import (
     wait_for_health,
 )
 from tests.real.lab import wait_for
-from tests.real.runbooks import fill_in, read_row
+from tests.real.runbooks import fill_in, read_commands
 from tests.real.test_replicas import CUT, RECONNECT
 from tests.real.test_second_life import ADDRESSES, FAR, VIP, add_replica, read_written
 from tests.real.test_single_server import holds, kill_when, writing
@@ -81,7 +81,7 @@ def boot_everything(bed: Bed) -> None:
 
 
 def abandon_isolated_pair(bed: Bed) -> None:
-    (detach,) = read_row("Both nodes are lost, and a promotable replica is left.")
+    (detach,) = read_commands("emergencies.md", "Both nodes are lost")
     wait_for_health(bed)
     with writing(bed, VIP, dbname="postgres", every_s="0.5"):
         for node in NODES:

@@ -1,4 +1,4 @@
-"""The commands of the README and of the tutorial, typed in their order. Each test leaves a transcript.txt."""
+"""The commands of the tutorial, and the first ones of test.md, typed in order. Each test leaves a transcript.txt."""
 
 import os
 import shutil
@@ -11,19 +11,20 @@ import pytest
 
 from tests.conftest import ROOT
 from tests.long.lane import make_lab_folder
-from tests.real.first_hour import Reader, first_pages
+from tests.real.first_hour import Reader
 from tests.real.lab import PROGRAM, UP_S
 from tests.real.leftovers import leftovers
 from tests.real.network import confine
+from tests.real.runbooks import read_section
 from tuchanka.cluster.deployment.folder import DEFAULT_ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long, pytest.mark.alone]
 
 LAB = DEFAULT_ROOT / "pair"
-HOSTS = "127.0.0.1 localhost pg1\n127.0.0.2 pg2\n"
+HOSTS = "127.0.0.1 localhost pg1\n127.0.0.2 pg2\n127.0.0.3 pg3\n"
 MY_LOOP = """
 while sleep 0.1; do
-    if timeout -s KILL 3 psql -Xq "$DATABASE_URL" -c 'create table if not exists t ()' -c 'insert into t select'
+    if timeout -s KILL 3 psql -Xq "$DATABASE_URL" -c 'insert into t select'
     then echo ok; else echo fail; fi
 done
 """
@@ -49,7 +50,7 @@ def clone(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def reader(clone: Path) -> Iterator[Reader]:
-    """At a computer without a network and without other labs, on which pg1 and pg2 are loopback addresses."""
+    """At a computer without a network and without other labs, on which pg1 to pg3 are loopback addresses."""
     if os.geteuid() != 0 or LAB.exists():
         pytest.skip(f"needs root, and a host without the lab {LAB}")
     subprocess.run([PROGRAM, "--topology", ROOT / "examples/pair.toml", "image"], check=True, timeout=UP_S)
@@ -72,16 +73,19 @@ def reader(clone: Path) -> Iterator[Reader]:
 
 @pytest.fixture
 def own_cluster(reader: Reader) -> Iterator[None]:
-    """The reader's existing primary and standby, for ``measure`` and ``ready``."""
+    """The reader's existing primary and standbys, for ``measure`` and ``ready``."""
     with reader.open(f"runuser -u postgres -- sh -c \"$(cat '{ROOT}/tests/real/own_cluster.sh')\"") as terminal:
-        terminal.expect("both servers run")
+        terminal.expect("all servers run")
         yield
         terminal.sendline()
         terminal.read()
 
 
 def test_the_tutorial(reader: Reader):
-    reader.follow(first_pages())
+    reader.follow((ROOT / "docs/tutorial.md").read_text(encoding="utf-8"))
+    assert "healthy again" in reader.find_output("scripts/demo")
+    assert "krogan2 is synchronous" in reader.find_output(" status")
+    assert "is the new primary" in reader.find_output(" explain")
     assert "alone" in reader.find_output(" alarms")
     assert "| 192.168.88.103" in reader.find_output("port=15432")
     assert "written alone" in reader.find_output("table notes")
@@ -89,12 +93,13 @@ def test_the_tutorial(reader: Reader):
 
 
 @pytest.mark.usefixtures("own_cluster")
-def test_the_readme(reader: Reader, clone: Path, installed: Path):
-    """The fixture ``installed`` does what pipx does, and ``scripts/test`` is what runs this test."""
+def test_the_commands_for_any_postgresql(reader: Reader, clone: Path, installed: Path):
+    """The fixture ``installed`` does what pipx does."""
     (clone / "bin/tuchanka").symlink_to(installed / "bin/tuchanka")
+    write_script(clone / "migrate", "psql -X \"$DATABASE_URL\" -c 'create table t ()'")
     write_script(clone / "my-loop", MY_LOOP)
-    reader.follow((ROOT / "README.md").read_text(encoding="utf-8"), omit=("pipx install", "scripts/test"))
-    assert "synchronous" in reader.find_output(" status")
+    for heading in ("Test your application", "Measure any PostgreSQL", "Check that the standbys are ready"):
+        reader.follow(f"{heading}\n{read_section('test.md', heading)}")
     assert "PASS" in reader.find_output("my-loop")
-    assert "pg2" in reader.find_output(" ready ")
-    assert reader.run(f"test -e {LAB}")[0] == 1
+    assert "was acknowledged" in reader.find_output(" measure ")
+    assert "pg3" in reader.find_output(" ready ")

@@ -8,7 +8,7 @@ import pytest
 from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, DATA, INSTANCE, NODES, UP_S, RealLab, wait_for
 from tests.real.pairs import ARCHIVE, RECOMMENDED, remove_keys, run_with, start_pair
-from tests.real.runbooks import read_inline
+from tests.real.runbooks import read_commands
 from tests.real.test_long_work import recycle_wal
 from tests.topologies import NO_HEALING, add_keys
 from tuchanka.node.common import files
@@ -283,7 +283,7 @@ def test_a_power_cut_during_a_rewind_leads_to_a_new_copy(pair: RealLab) -> None:
 
 def test_a_node_that_was_stopped_with_pcs_stays_out_even_after_a_reboot(pair: RealLab) -> None:
     node = pair.standby
-    stop, _ = read_inline("If the lost node returns after all")
+    stop, _ = read_commands("emergencies.md", "The lost node returns after all")
     pair.execute(node, *stop)
     pair.run("power-off", node)
     pair.run("power-on", node)

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 import pytest
 
 from tests.real.lab import ADDRESSES, AS_POSTGRES, CLUSTER, INSTANCE, RealLab, wait_for
+from tests.real.runbooks import fill_in, read_commands
 from tuchanka.node.postgres.discarded_wal import SAVED
 from tuchanka.stacks.pacemaker.observe.readiness import ANYWAY
 
@@ -54,6 +55,8 @@ def test_after_a_clean_stop_no_standby_is_promoted_without_the_last_record(distu
 
 @pytest.mark.long
 def test_a_promotion_that_is_forced_names_what_it_has_lost(disturbed: RealLab) -> None:
+    (promote,) = read_commands("emergencies.md", "A standby is not promoted")
+    assert str(ANYWAY) in promote
     lab = disturbed
     primary, standby = lab.primary, lab.standby
     # An automatic ANALYZE would be a third commit.
@@ -66,7 +69,7 @@ def test_a_promotion_that_is_forced_names_what_it_has_lost(disturbed: RealLab) -
         lab.sql(primary, "alter system reset autovacuum")  # for the next start
         lab.execute(primary, "pcs", "node", "standby", primary)
         wait_for(lambda: "is not promoted" in status(lab), "the withheld promotion", every=0.3)
-        set_score(lab, standby, ANYWAY)
+        lab.execute(standby, *fill_in(promote, pg2=standby, **{"master-shop": f"master-{INSTANCE}"}))
         wait_for(lambda: lab.execute(standby, *ask, status=None) == "f", "the promotion", every=0.3)
     loss_shown = wait_for(lambda: status(lab).partition("lost in the failover: ")[2], "the finding", every=0.5)
     assert loss_shown.startswith("2 commits in")

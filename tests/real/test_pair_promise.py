@@ -10,7 +10,6 @@ import pytest
 from tests.real.conftest import Watched
 from tests.real.lab import AS_POSTGRES, CLUSTER, DATA, INSTANCE, NODES, UP_S, VIPS, RealLab, wait_for
 from tests.real.pairs import RECOMMENDED, STACK, START, lose_standby, read_pair, start_pair
-from tests.real.runbooks import read_commands
 from tuchanka.api.call import Call
 from tuchanka.api.opening import lock_lab
 from tuchanka.machines.base import Machine
@@ -128,8 +127,8 @@ def test_the_peer_goes_on_if_a_node_is_reset_just_after_a_pause(pair: RealLab, r
 
 
 def test_the_loss_of_a_site_can_be_practised(pair: RealLab) -> None:
-    for words in read_commands("site-loss.md", "Practise in a lab"):
-        pair.run(*words, seconds=UP_S)
+    for command in ("fault inject site-power-off dc1", "fault heal dc1", "restore tuchanka2"):
+        pair.run(*command.split(), seconds=UP_S)
     wait_for_words(pair, "is synchronous")
 
 

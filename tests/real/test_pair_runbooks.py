@@ -1,5 +1,6 @@
-"""The commands of the emergency runbooks, on a deployed synchronous pair with an archive."""
+"""The commands of the page Emergencies, on a deployed synchronous pair with an archive."""
 
+import shlex
 from collections.abc import Iterator
 from functools import partial
 
@@ -7,7 +8,7 @@ import pytest
 
 from tests.real.bed.driver import BED, Bed
 from tests.real.lab import wait_for
-from tests.real.runbooks import fill_in, read_commands, read_inline, read_row
+from tests.real.runbooks import fill_in, read_commands
 from tests.real.test_deploy_archive import ON_HOST, wait_until_whole
 from tests.real.test_deploy_pair import is_synchronous, new_pair_bed
 from tests.real.test_deploy_upgrade import APPLY, as_lab, primary
@@ -88,14 +89,12 @@ def delete_rows(bed: Bed, database: str) -> str:
 
 
 def test_deleted_rows_are_read_from_a_temporary_server(bed: Bed) -> None:
-    (status,) = read_commands("emergency.md", "Find the right command in an emergency")
-    (advised,) = read_row("Rows or tables were deleted.")
-    restore, psql, discard = read_commands("emergency.md", "If rows were deleted")
-    assert advised == fill_in(restore)
+    (status,) = read_commands("emergencies.md", "Emergencies")
+    restore, psql, discard = read_commands("emergencies.md", "Rows were deleted")
     as_lab(bed).sql("pg1", "create database shop")
     as_lab(bed).sql("pg1", "create table kept as select 'deleted row' as place", "shop")
     then = delete_rows(bed, "shop")
-    run(bed, status)
+    assert "prod: healthy" in run(bed, status)
     run(bed, fill_in(restore, TIME=then))
     assert "deleted row" in run(bed, [*psql, "-Atc", "table kept"])
     run(bed, discard)
@@ -104,9 +103,7 @@ def test_deleted_rows_are_read_from_a_temporary_server(bed: Bed) -> None:
 
 
 def test_the_whole_instance_goes_back(bed: Bed) -> None:
-    (advised,) = read_row("The whole instance must go back in time.")
-    preview, restore = read_commands("emergency.md", "If the whole instance must go back")
-    assert advised == fill_in(restore)
+    preview, restore = read_commands("emergencies.md", "The whole instance must go back")
     then = delete_rows(bed, "postgres")
     as_lab(bed).sql("pg1", "insert into kept values ('later')")
     run(bed, fill_in(preview, TIME=then))
@@ -116,7 +113,7 @@ def test_the_whole_instance_goes_back(bed: Bed) -> None:
 
 
 def test_a_node_without_its_data_is_restored(bed: Bed) -> None:
-    (restore,) = read_commands("emergency.md", "If a node is down")
+    (restore,) = read_commands("emergencies.md", "A node does not rejoin")
     run(bed, ["switchover", "shop"])
     wait_for(lambda: is_synchronous(bed), "a synchronous pair", every=1)
     bed.on("pg1", "cd /var/lib/postgresql; mv 17/shop lost-standby; sync -f .")
@@ -130,16 +127,16 @@ def test_a_node_without_its_data_is_restored(bed: Bed) -> None:
 
 def test_the_last_node_runs_by_hand_and_keeps_its_commits(bed: Bed) -> None:
     """The witness is lost too; test_healing.py runs the last node beside its witness."""
-    standalone, up = read_commands("site-loss.md", "Run the last node without Pacemaker")
-    (without_majority,) = read_row("A node and the witness are lost, and writes have stopped.")
-    assert without_majority == ["--without-majority", *standalone]
-    preview, force = read_commands("restore.md", "Choose between the copies of a pair")
+    (standalone,) = read_commands("emergencies.md", "A node and the witness are lost")
+    up, _, _ = read_commands("emergencies.md", "No node is the primary")
+    preview, force, _ = read_commands("emergencies.md", "The pair waits for a lost node")
+    (list_records,) = read_commands("emergencies.md", "Recover discarded WAL")
     lose_the_sole_copy(bed)
     wait_for(
         lambda: "waiting for pg1" in bed.on("pg2", "journalctl -b -u tuchanka-rejoin"), "the node's wait", every=1
     )
     bed.run(*BED, "off", "qw")
-    assert "pg2" in run(bed, without_majority)
+    assert "pg2" in run(bed, standalone)
     as_lab(bed).sql("pg2", "insert into kept values ('pg2')")
     power_on(bed, "qw")
     power_on(bed, "pg1")
@@ -148,20 +145,22 @@ def test_the_last_node_runs_by_hand_and_keeps_its_commits(bed: Bed) -> None:
     assert "bring pg2 up first" in run(bed, preview)
     run(bed, force)
     assert read_rows(bed, "pg1") == read_rows(bed, "pg2") == {"both", "pg2"}
-    assert bed.on("pg1", "find /var/lib/postgresql/discarded-wal -type f")
+    saved = bed.on("pg1", "ls -dt /var/lib/postgresql/discarded-wal/shop/*").split()[0]
+    timeline, high, low, _ = saved.rpartition("/")[2].split("-")
+    dump = shlex.join(fill_in(list_records, DIRECTORY=saved, TIMELINE=timeline, LSN=f"{high}/{low}"))
+    # pg_waldump ends with an error at the end of the WAL.
+    assert "desc: COMMIT" in bed.on("pg1", f"{dump} || true")
 
 
 def test_the_loss_of_the_sole_copy_is_accepted_and_its_node_returns(bed: Bed) -> None:
-    (advised,) = read_row("A node is permanently lost, and the other node waits for it.")
-    (preview_archive,) = read_inline("If a pair waits for the lost node")
-    _, rejoin = read_inline("If the lost node returns after all")
+    up, _, restore = read_commands("emergencies.md", "No node is the primary")
+    preview, force, preview_archive = read_commands("emergencies.md", "The pair waits for a lost node")
+    _, rejoin = read_commands("emergencies.md", "The lost node returns after all")
     as_lab(bed).sql("pg1", "select pg_switch_wal()")
     wait_until_whole(bed)
     lose_the_sole_copy(bed)
-    for words in read_commands("site-loss.md", "If the cluster has lost quorum"):
+    for words in (up, restore):
         assert "--force" in refuse(bed, words, "start-would-lose-commits")
-    preview, force = read_commands("emergency.md", "If a pair waits for the lost node")
-    assert advised == force
     assert "after WAL position" in run(bed, preview)
     assert "last commit" in run(bed, preview_archive)
     run(bed, force)
@@ -178,46 +177,52 @@ def test_the_loss_of_the_sole_copy_is_accepted_and_its_node_returns(bed: Bed) ->
     assert not bed.on("pg1", "pgrep -x 'postgres|pacemakerd' || true")
     bed.on("pg2", "nft delete table inet cut")
     assert "it was running alone" in refuse(bed, ["restore", "pg1"], "only-copy")
-    run(bed, fill_in(rejoin, NODE="pg1"))
+    run(bed, rejoin)
     assert read_rows(bed, "pg1") == {"both", "pg2"}
 
 
 def test_a_site_returns(bed: Bed) -> None:
-    status, restore, switchover = read_commands("site-loss.md", "Rejoin the machines when the site returns")
+    (status,) = read_commands("emergencies.md", "Emergencies")
+    (follow_rejoin,) = read_commands("emergencies.md", "A node is down")
+    explain, logs = read_commands("emergencies.md", "Collect logs")
     bed.run(*BED, "off", "pg1")
     wait_for(lambda: as_lab(bed).sql("pg2", "select pg_is_in_recovery()") == "f", "the failover", every=1)
     as_lab(bed).sql("pg2", "insert into kept values ('pg2')")
     assert "running alone on pg2" in run(bed, status, 1)
     power_on(bed, "pg1")
-    run(bed, restore)
-    run(bed, switchover)
+    wait_for(lambda: is_synchronous(bed), "the rejoin", every=1)
+    assert "shop" in bed.on("pg1", f"{shlex.join(follow_rejoin)} --boot")
+    assert "is the new primary of shop" in run(bed, explain)
+    assert "pacemaker" in run(bed, logs)
+    run(bed, ["switchover", "shop"])
     assert (primary(bed), read_rows(bed, "pg1")) == ("pg1", {"both", "pg2"})
 
 
 def test_a_stopped_pair_starts_from_its_sole_copy(bed: Bed) -> None:
-    """Here, ``up`` finds a running pair; test_pair.py starts the sole copy with it."""
-    (up,) = read_commands("trouble.md", "The cluster has no quorum")
-    lose_the_sole_copy(bed)
-    power_on(bed, "pg1")
-    for words in read_commands("restore.md", "Start a cluster that has no primary"):
-        run(bed, words)
-    assert (primary(bed), read_rows(bed, "pg1")) == ("pg1", {"both", "pg1"})
+    up, preview, restore = read_commands("emergencies.md", "No node is the primary")
+    run(bed, ["cluster", "stop", "prod"])
+    assert "not running on any node" in run(bed, ["status"], 1)
     run(bed, up)
+    assert primary(bed) == "pg1"
+
+    bed.on("pg2", "pcs cluster stop --force")
+    as_lab(bed).sql("pg1", "insert into kept values ('pg1')")
+    bed.on("pg1", "pcs cluster stop --force")
+    assert "bring pg1 up first" in run(bed, preview)
+    assert "not running on any node" in run(bed, ["status"], 1)
+    run(bed, restore)
+    assert (primary(bed), read_rows(bed, "pg2")) == ("pg1", {"both", "pg1"})
 
 
 def test_a_lost_machine_is_replaced(bed: Bed) -> None:
-    (apply,) = read_commands("emergency.md", "Replace the lost machines")
-    (advised,) = read_row("A node is permanently lost, and the other node serves.")
-    assert advised == apply
+    _, apply = read_commands("emergencies.md", "A server is lost")
     bed.run(*BED, "wipe", "pg1")
     run(bed, apply)
     assert (primary(bed), read_rows(bed, "pg1")) == ("pg2", {"both"})
 
 
 def test_all_data_is_recovered_from_the_archive(bed: Bed) -> None:
-    (advised,) = read_row("No node has the data.")
-    preview, restore = read_commands("emergency.md", "If no node has the data")
-    assert advised == restore == read_commands("archive.md", "Recover after the loss of all nodes")[0]
+    preview, restore = read_commands("emergencies.md", "No node has the data")
     as_lab(bed).sql("pg1", "select pg_switch_wal()")
     wait_until_whole(bed)
     for node in ("pg2", "pg1"):
@@ -231,7 +236,7 @@ def test_all_data_is_recovered_from_the_archive(bed: Bed) -> None:
 
 
 def test_one_node_is_recovered_from_the_archive_while_the_home_node_is_lost(bed: Bed) -> None:
-    restore = read_commands("archive.md", "Recover after the loss of all nodes")[0]
+    _, restore = read_commands("emergencies.md", "No node has the data")
     as_lab(bed).sql("pg1", "select pg_switch_wal()")
     wait_until_whole(bed)
     lose_the_sole_copy(bed)
@@ -246,10 +251,7 @@ def test_one_node_is_recovered_from_the_archive_while_the_home_node_is_lost(bed:
 
 
 def test_an_archive_without_its_keys_is_begun_anew(bed: Bed) -> None:
-    (advised,) = read_row("A backup or archived WAL is damaged.")
-    verify, list_backups = read_commands("emergency.md", "If the archive is damaged")
-    (begin,) = read_inline("If the archive is damaged")
-    assert advised == verify
+    verify, list_backups, begin = read_commands("emergencies.md", "The archive is damaged")
     wait_until_whole(bed)
     (damaged,) = bed.json(*list_backups)
     bed.on("vault", f"cd {damaged['path']}/archive/shop && rm archive.info archive.info.copy")
@@ -262,8 +264,8 @@ def test_an_archive_without_its_keys_is_begun_anew(bed: Bed) -> None:
 
 def test_a_lost_witness_is_replaced_and_backups_resume(bed: Bed) -> None:
     """The repository host is lost too, because the recommended witness has both roles."""
-    (apply,) = read_row("The witness is permanently lost, and both nodes run.")
-    (status,) = read_commands("emergency.md", "If the witness is lost")
+    _, apply = read_commands("emergencies.md", "A server is lost")
+    (status,) = read_commands("emergencies.md", "The witness is lost")
     bed.run(*BED, "wipe", "qw", "vault")
     as_lab(bed).sql("pg1", "insert into kept values ('later')")
     run(bed, apply)

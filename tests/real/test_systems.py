@@ -2,6 +2,7 @@
 
 import os
 import re
+import shlex
 import shutil
 import sys
 import time
@@ -15,6 +16,7 @@ from tests.long.lane import locate_bed
 from tests.manage.apply.single_topology import complete_topology
 from tests.real.bed.driver import BED, Bed
 from tests.real.lab import wait_for
+from tests.real.runbooks import read_commands
 from tests.real.test_deploy import APPLY
 from tests.real.test_single_server import ask, find_lost, writing
 from tests.topologies import spell_out_example
@@ -28,7 +30,7 @@ proxy = { machines = ["qw"], pooling = "transaction" }
 host = "qw"
 passphrase_file = "passphrase"
 """
-PREPARE_EL = " && ".join(re.findall(r"(?m)^    (dnf .*)", (ROOT / "docs/how-to/systems.md").read_text()))
+
 OFFER_UPDATES = {
     "el": "dnf config-manager --set-enabled updates",
     "ub": "sed -i /^Enabled/d /etc/apt/sources.list.d/updates.sources; sync --file-system /etc",
@@ -41,6 +43,11 @@ for program in /usr/lib/*-linux-gnu/libc.so.6 /usr/bin/etcd $(readlink -f /usr/b
 done
 """
 LIST_DAEMONS = "pgrep -x 'corosync|etcd|patroni'; pgrep -ox postgres"
+
+
+def prepare_red_hat(bed: Bed, server: str) -> None:
+    enable_repositories, install = read_commands("deploy.md", "RHEL, Rocky Linux and AlmaLinux")
+    bed.on(server, f"{shlex.join(enable_repositories)} && {shlex.join(install)}")
 
 
 def say(text: str) -> None:
@@ -133,7 +140,7 @@ def test_a_pair_is_deployed_heals_and_is_updated(variant: str, stack: str) -> No
             bed.file.write_text(bed.file.read_text() + SERVICES)
             assert "dnf install perl-interpreter tar" in bed.refuse(*APPLY, code="obstacle")
             for server in SERVERS:
-                bed.on(server, PREPARE_EL)
+                prepare_red_hat(bed, server)
         apply_twice(bed)
         ask(bed, "pg1", "create user clerk password 'clerk'", "postgres")
         ask(bed, "pg1", "create database shop owner clerk", "postgres")
@@ -150,7 +157,7 @@ def test_a_pair_is_deployed_heals_and_is_updated(variant: str, stack: str) -> No
 def test_a_single_server_of_red_hats_family_is_taken_over_and_handed_back(stack: str) -> None:
     with new_bed(f"el9-single-{stack}", "el9") as bed:
         for server in SERVERS:
-            bed.on(server, PREPARE_EL)
+            prepare_red_hat(bed, server)
         bed.run(*BED, "console", "pg1", "bash", "-c", (ROOT / "tests/real/bed/single-el.sh").read_text())
         bed.file.write_text(
             complete_topology(bed.tuchanka("adopt", "--ssh-config", str(bed.config), "pg1").stdout, stack)
