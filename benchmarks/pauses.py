@@ -2,7 +2,7 @@
 
 The lab is examples/routed.toml. A client's error ends the program. The exit status is 1 if a transaction took more
 than 0.5 s longer than the write outage of its switchover; with 20 ms between the sites, transactions through the
-proxy that is remote from the new primary do (see docs/how-to/endpoints.md).
+proxy that is remote from the new primary do (see docs/applications.md#choose-an-endpoint).
 """
 
 import argparse

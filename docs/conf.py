@@ -3,7 +3,6 @@
 import re
 from pathlib import Path
 
-from docutils import nodes
 from sphinx.application import Sphinx
 
 ROOT = Path(__file__).parents[1]
@@ -12,7 +11,7 @@ project = "tuchanka"
 html_title = "tuchanka"
 extensions = ["myst_parser", "sphinx_copybutton"]
 root_doc = "README"
-include_patterns = ["*.md", "docs/**.md", "src/**.md"]
+include_patterns = ["*.md", "docs/**.md", "src/**.md", "benchmarks/README.md"]
 exclude_patterns = [".venv", "site"]
 myst_heading_anchors = 4
 highlight_language = "text"
@@ -30,28 +29,21 @@ def contents(app: Sphinx, page: str, source: list[str]) -> None:
         r"\[([^\]]+)\]\(([^)#:]+)\)", lambda link: link[1] if (here / link[2]).is_dir() else link[0], source[0]
     )
     if page == root_doc:
+        source[0] += toctree("", "docs/README")
         index = (ROOT / "docs" / "README.md").read_text(encoding="utf-8")
         for part in index.split("\n## ")[1:]:
             if pages := re.findall(r"^- \[.*\]\((.*)\.md\)", part, re.MULTILINE):
-                source[0] += toctree(part.partition(":")[0], *(f"docs/{name}" for name in pages))
-        source[0] += toctree("The project", "*", "docs/README", "src/**")
-    elif page == "docs/reference/faults/README":
-        source[0] += toctree("Faults", "*")
+                source[0] += toctree(part.partition("\n")[0], *(f"docs/{name}" for name in pages))
+        source[0] += toctree("The project", "*") + toctree("For developers", "benchmarks/README", "src/**")
 
 
 def toctree(caption: str, *pages: str) -> str:
     """Return a table of contents that only the sidebar shows."""
-    return "\n".join(["\n\n```{toctree}", ":hidden:", ":glob:", f":caption: {caption}", "", *pages, "```\n"])
-
-
-def anchors(app: Sphinx, page: nodes.document) -> None:
-    """Let links lead to the anchors in tables, too."""
-    headings = app.env.metadata[app.env.docname].setdefault("myst_slugs", {})
-    for raw in page.findall(nodes.raw):
-        headings.update({name: (0, name, name) for name in re.findall(r'<a id="([^"]+)">', raw.astext())})
+    return "\n".join(
+        ["\n\n```{toctree}", ":hidden:", ":glob:", *[f":caption: {caption}"] * bool(caption), "", *pages, "```\n"]
+    )
 
 
 def setup(app: Sphinx) -> None:
-    """Register what changes a page before and after it is read."""
+    """Register what changes a page before it is read."""
     app.connect("source-read", contents)
-    app.connect("doctree-read", anchors)

@@ -25,21 +25,17 @@ NAMED = {
 }
 # Key → the page that says more.
 MORE = {
-    "provider": "lab.md#what-each-provider-can-show",
+    "provider": "../test.md#virtual-machines",
     "profile": "timing.md#profiles",
     "timing": "timing.md#profiles",
-    "helpers.stock": "failover.md#helpers",
-    "services": "services.md",
-    "services.NAME.runs": "services.md#the-store",
-    "archive": "../how-to/archive.md",
-    "notify": "../how-to/notify.md",
-    "metrics": "../how-to/monitoring.md#prometheus-and-grafana",
-    "accounts": "../how-to/accounts.md",
-    "clusters.CLUSTER.fencing.levels": "../how-to/fencing.md",
-    "clusters.CLUSTER.instances.INSTANCE.failback": "cluster.md#home-and-failback",
-    "clusters.CLUSTER.instances.INSTANCE.extensions": "../how-to/extensions.md",
-    "clusters.CLUSTER.instances.INSTANCE.requires": "../how-to/extensions.md",
-    "clusters.CLUSTER.instances.INSTANCE.jobs": "../how-to/jobs.md",
+    "archive": "../backup.md#configure-the-archive",
+    "notify": "../monitor.md#get-notified",
+    "metrics": "../monitor.md#prometheus-and-grafana",
+    "accounts": "../setups.md#accounts",
+    "clusters.CLUSTER.fencing.levels": "../setups.md#fencing-devices",
+    "clusters.CLUSTER.instances.INSTANCE.extensions": "../setups.md#extensions",
+    "clusters.CLUSTER.instances.INSTANCE.requires": "../setups.md#extensions",
+    "clusters.CLUSTER.instances.INSTANCE.jobs": "../setups.md#scheduled-jobs",
     "clusters.CLUSTER.instances.INSTANCE.accept": "#settings-that-weaken-durability",
 }
 SCHEMA = schema()

@@ -1,4 +1,4 @@
-"""The manual page of the program, made from its help, ``reference.toml`` and the states of a node: ``man tuchanka``.
+"""Makes ``man tuchanka`` from the program's help, ``reference.toml``, and the nodes' states and events.
 
 Source: man-pages(7) for the order of the sections, man(7) for the macros.
 """
@@ -12,6 +12,7 @@ from typing import Any
 from typer.core import TyperArgument, TyperGroup, TyperOption
 from typer.main import get_command
 
+from tuchanka.node.events.log import KINDS
 from tuchanka.node.rejoin.decision import State
 from tuchanka.ui.cli.main import WORDS, program
 
@@ -45,10 +46,11 @@ def _lines(program: Any) -> Iterator[str]:
     yield from _commands(program, "")
     aliases = {" ".join(alias): f"The same as `{' '.join(command)}`." for alias, command in WORDS.items()}
     states = {state.label: describe_state(state) for state in State}
-    sections = {"Aliases": aliases, **REFERENCE, "Node states": REFERENCE["Node states"] | states}
-    for title, section in sections.items():
+    events = {kind: f"({role}) {meaning}" for kind, (role, meaning) in KINDS.items()}
+    generated = {"Node states": states, "Events": events}
+    for title, section in {"Aliases": aliases, **REFERENCE}.items():
         yield f".SH {title.upper()}"
-        yield from _format_section(section)
+        yield from _format_section(section | generated.get(title, {}))
     yield ".SH FILES"
     for path, what in FILES.items():
         yield from (".TP", f".I {_text(path)}", what)

@@ -1,4 +1,4 @@
-"""The manual's tables of a node's states. The paths are what the shipped ``decide`` does."""
+"""The table of the states that a node passes through, as the shipped ``decide`` chooses them."""
 
 from collections.abc import Iterator
 from itertools import groupby
@@ -22,20 +22,6 @@ SCENES = {
     "An administrator stops the standby.": [("stop", 1, 1)],
 }
 """Each scene is a list of (fault, node, seconds)."""
-REFUSAL_REMEDY = (
-    "follow the advice in `tuchanka status`, which depends on "
-    "[the reason](../how-to/healing.md#when-a-node-waits-for-you)"
-)
-
-
-def list_state_rows() -> Iterator[list[str]]:
-    for state in State:
-        meaning = state.value
-        remedy = meaning.advice.hint.format(node="NODE", cluster="CLUSTER").replace("'", "`")
-        if state is State.REFUSED:
-            remedy = REFUSAL_REMEDY
-        assert remedy or not meaning.alarms, state
-        yield [f"`{state.label}`" + "\\*" * meaning.alarms, meaning.owner, meaning.description, remedy]
 
 
 def list_path_rows() -> Iterator[list[str]]:

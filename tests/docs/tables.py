@@ -11,7 +11,7 @@ from typing import get_type_hints
 from tests.docs.figures import measured, outages
 from tests.docs.keys import fixed_keys, topology_keys
 from tests.docs.ports import PORT_COLUMNS, list_port_rows
-from tests.docs.states import list_path_rows, list_state_rows
+from tests.docs.states import list_path_rows
 from tests.docs.support import COLUMNS, list_support
 from tests.docs.tested import TESTED_COLUMNS, list_tested
 from tuchanka.cluster.alarm_rules import ALARMS
@@ -19,7 +19,6 @@ from tuchanka.measure.analysis.checks.catalogue import EXAMINERS
 from tuchanka.measure.analysis.transactions.judge import ANOMALIES, MODELS, STRONG
 from tuchanka.measure.events.kinds import KINDS
 from tuchanka.measure.load.habits import HABITS
-from tuchanka.node.events import log
 from tuchanka.postgres.effective import GUARDED
 from tuchanka.stacks.pacemaker.timing.derive import KEYS, timing_of
 from tuchanka.stacks.pacemaker.timing.timeouts import PROFILES, Timing
@@ -111,7 +110,6 @@ TABLES: Mapping[str, Callable[[], str]] = {
     "controlled parameters": lambda: ", ".join(f"`{name}`" for name in sorted(CONTROLLED)),
     "weakening settings": weakening,
     "timeouts": timeouts,
-    "node states": lambda: table(["state", "owner", "meaning", "remedy"], list_state_rows()),
     "node paths": lambda: table(["event", "the primary's node", "the standby's node"], list_path_rows()),
     "families": families,
     "faults of a pair": lambda: table(
@@ -124,9 +122,6 @@ TABLES: Mapping[str, Callable[[], str]] = {
     ),
     "checks": lambda: table(["check", "guarantee"], ([one.name, one.promise] for one in EXAMINERS)),
     "events": lambda: table(["kind", "meaning"], events()),
-    "node events": lambda: table(
-        ["kind", "role", "meaning"], ([f"`{kind}`", *meaning] for kind, meaning in log.KINDS.items())
-    ),
     "alarms": lambda: table(
         ["alarm", "severity", "after", "condition"],
         ([f"`{one.name}`", one.severity, f"{one.seconds} s", one.says] for one in ALARMS),

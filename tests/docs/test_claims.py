@@ -6,9 +6,8 @@ import sys
 import pytest
 
 from tests.conftest import ROOT, run
-from tests.docs.tested import TESTED, describe_result
+from tests.docs.tested import TESTED
 from tests.long.guarantees import GUARANTEE_TESTS, GUARANTEES
-from tests.long.record import Outcome, Result
 
 DOCS = ROOT / "docs"
 TESTS = [*GUARANTEE_TESTS, *(f"tests/real/{test}" for test in TESTED.values())]
@@ -43,18 +42,3 @@ def test_each_named_function_exists():
 @pytest.mark.slow
 def test_each_named_parameter_exists():
     run(sys.executable, "-m", "tests.long", "list", *TESTS, cwd=ROOT)
-
-
-@pytest.mark.parametrize(
-    ("printed", "expected"),
-    [
-        ("", "failed on 2026-02-02"),
-        ("not run", "not run"),
-        ("passed on 2026-02-01", "passed on 2026-02-01"),
-        ("passed on 2026-02-03", "failed on 2026-02-02"),
-        ("passed", "failed on 2026-02-02"),
-    ],
-)
-def test_the_manual_may_be_older_than_the_record_but_not_newer(printed: str, expected: str):
-    assert describe_result(Result("a", Outcome.UNSAFE, "abc", "2026-02-02T10:00", 1, 0), printed) == expected
-    assert describe_result(None, printed) == "not run"

@@ -9,17 +9,19 @@ from pathlib import Path
 
 from typer.exceptions import TyperException
 
-from tests.docs.commands import COMMANDS, parse
+from tests.conftest import ROOT
+from tests.docs.commands import COMMANDS, PROGRAM, parse
+from tests.docs.pages import DOCUMENTS, USERS_PAGES, list_inline_code
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.pair.faults import FAULTS
-from tuchanka.ui.cli.main import FLAGS
+from tuchanka.ui.cli.main import WORDS
 
-ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs" / "reference" / "commands.md").read_text(encoding="utf-8")
 CODE = re.compile(r"^```\w*\n(.*?)^```|((?:^    [^\n]*\n)+)", re.DOTALL | re.MULTILINE)
 COMMAND = re.compile(r"^ *(?:sudo |source <?\()?(?:[\w./]*/)?tuchanka (.*)$", re.MULTILINE)
 # What shows how a command line is made up is none.
 PATTERN = re.compile(r"[…\[]")
+OPTION = re.compile(r"(?<![\w-])--[a-z][a-z-]*")
+OTHER_PROGRAMS_OPTIONS = {"--config-path"}  # pgBackRest's
 
 
 def commands_in(text: str) -> Iterator[tuple[str, ...]]:
@@ -39,7 +41,7 @@ def read(file: Path) -> str:
 
 
 WORKFLOWS = sorted((ROOT / ".github" / "workflows").glob("*.yml"))
-PAGES = [*sorted((ROOT / "docs").rglob("*.md")), *ROOT.glob("*.md"), *sorted((ROOT / "examples").glob("*.toml"))]
+PAGES = [*DOCUMENTS, *sorted((ROOT / "examples").glob("*.toml"))]
 HELP = "".join(
     f"    {one}\n"
     for command in COMMANDS.values()
@@ -61,28 +63,35 @@ def test_every_example_is_understood():
     assert wrong == []
 
 
-def test_the_inline_commands_for_emergencies_are_understood():
-    lines = re.findall(r"`tuchanka ([^`]+)`", read(ROOT / "docs/how-to/emergency.md"))
-    assert lines
-    for line in lines:
-        parse(shlex.split(line))
+def list_options(*commands) -> set[str]:
+    parameters = (parameter for command in (PROGRAM, *commands) for parameter in command.params)
+    return {"--help", *(name for parameter in parameters for name in (*parameter.opts, *parameter.secondary_opts))}
 
 
-def test_each_section_that_a_long_test_types_has_commands():
-    sources = "".join(map(read, (ROOT / "tests/real").glob("*.py")))
-    sections = re.findall(r'read_commands\("([^"]+)", "([^"]+)"\)', sources)
-    assert sections
-    for page, heading in sections:
-        section = read(ROOT / "docs/how-to" / page).partition(f"# {heading}\n")[2].partition("\n#")[0]
-        assert any(commands_in(section)), (page, heading)
+def find_unknown_words(code: str) -> set[str]:
+    """Return the command or the options that do not exist, in inline code such as ``restore --force``."""
+    words = code.partition(" -- ")[0].removeprefix("sudo ").split()
+    is_named = words[0] == "tuchanka" and len(words) > 1
+    words = words[is_named:]
+    options = {*OPTION.findall(" ".join(words))}
+    if words[0].startswith("--"):
+        return options - list_options(*COMMANDS.values()) - OTHER_PROGRAMS_OPTIONS
+    words = next(
+        ([*command, *words[len(alias) :]] for alias, command in WORDS.items() if (*words[: len(alias)],) == alias),
+        words,
+    )
+    if command := COMMANDS.get(" ".join(words[:2])) or COMMANDS.get(words[0]):
+        return set() if words[0] == "psql" and not is_named else options - list_options(command)
+    if words[0] in PROGRAM.commands:
+        return {word for word in words[1:2] if word.isalpha() and word.islower()}
+    return {words[0]} if is_named and words[0].islower() else set()
 
 
-def test_nothing_is_mentioned_that_does_not_exist():
-    inline = {word for file in PAGES for word in re.findall(r"`tuchanka ([a-z][a-z-]*)", read(file))}
-    assert inline <= {name.split()[0] for name in COMMANDS}
-    known = {name for one in COMMANDS.values() for option in one.params for name in option.opts}
-    known |= {"--help", "--lab", "--topology", "--version", *FLAGS, "--link"}  # the last is pg_upgrade's
-    assert set(re.findall(r"(?<![\w-])--[a-z][a-z-]*", PAGE)) <= known
+def test_the_prose_names_only_commands_and_options_that_exist():
+    codes = ((file.name, code) for file in USERS_PAGES for code in list_inline_code(read(file)) if code)
+    assert [(page, code) for page, code in codes if find_unknown_words(code)] == []
+    for wrong in ("tuchanka repair", "archive repair", "status --force", "--nosuch"):
+        assert find_unknown_words(wrong), wrong
 
 
 def test_a_release_has_the_image_that_it_saves():

@@ -1,13 +1,6 @@
-"""The table of tested systems and versions, from the record of the long tests."""
+"""The table of tested systems and versions, and the long test behind each claim."""
 
-import re
-from collections.abc import Iterator
-
-from tests.conftest import ROOT
-from tests.golden import updating
-from tests.long.record import Outcome, Result, read_record
-
-TESTED_COLUMNS = ("system", "PostgreSQL", "stack", "scenario", "result")
+TESTED_COLUMNS = ("system", "PostgreSQL", "stack", "tested")
 DEPLOY = "test_deploy.py::test_bare_servers_get_a_cluster_and_keep_what_is_their_owners"
 LIFE = "test_life_story.py::test_what_worked_on_the_old_server_works_after_each_chapter"
 SYSTEM = "test_systems.py::test_a_pair_is_deployed_heals_and_is_updated"
@@ -23,7 +16,7 @@ TESTED = {
     ),
     "Debian 12 | 15 | Pacemaker | deployment": f"{DEPLOY}[older]",
     "Debian 12 | 15 | Pacemaker | takeover, failover": f"{SINGLE}[pacemaker]",
-    "Debian 12 | 15 | Pacemaker | [upgrade to Debian 13](../how-to/system-upgrade.md)": (
+    "Debian 12 | 15 | Pacemaker | [upgrade to Debian 13](../upgrade.md#upgrade-the-operating-system)": (
         "test_deploy_release.py::test_a_pair_reaches_the_next_release_with_one_switchover_and_valid_indexes"
     ),
     "simulated Ubuntu 24.04 | 17 | Patroni | deployment, failover, update": f"{SYSTEM}[ubuntu24-patroni]",
@@ -31,22 +24,13 @@ TESTED = {
     "simulated Rocky Linux 9 | 17 | Pacemaker | deployment, failover, update": f"{SYSTEM}[el9-pacemaker]",
     "simulated Rocky Linux 9 | 17 | Patroni | takeover": f"{SINGLE_EL}[patroni]",
 }
-"""The first cells of each row, and its test below tests/real."""
+"""A system, a version, a stack and a scenario → its test below tests/real."""
 
 
-def describe_result(result: Result | None, printed: str = "") -> str:
-    """Return a row's last cell. The printed cell stays if the record is as new, so that a run outdates no page."""
-    if result is None or printed == "not run":
-        return "not run"
-    day = result.ended.partition("T")[0]
-    if (dated := re.fullmatch(r"\w+ on (\d{4}-\d\d-\d\d)", printed)) and dated[1] <= day:
-        return printed
-    outcome = {Outcome.UNSAFE: Outcome.FAILED}.get(result.outcome, result.outcome)
-    return f"{outcome} on {day}"
-
-
-def list_tested() -> Iterator[list[str]]:
-    record, page = read_record(ROOT), (ROOT / "docs/reference/support.md").read_text(encoding="utf-8")
-    printed = {} if updating() else dict(re.findall(r"(?m)^\| (.*) \| (.*) \|$", page))
-    for cells, test in TESTED.items():
-        yield [cells, describe_result(record.get(f"tests/real/{test}"), printed.get(cells, ""))]
+def list_tested() -> list[list[str]]:
+    """Return a row for each system, PostgreSQL version and stack, with all its scenarios."""
+    scenarios: dict[str, list[str]] = {}
+    for cells in TESTED:
+        setup, _, scenario = cells.rpartition(" | ")
+        scenarios.setdefault(setup, []).append(scenario)
+    return [[setup, ", ".join(names)] for setup, names in scenarios.items()]

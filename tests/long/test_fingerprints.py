@@ -14,8 +14,8 @@ FILES = {
     "tests/real/__init__.py": b"",
     "tests/real/bed/__init__.py": b"",
     "tests/real/test_moves.py": b"from tests.real import (\n    client,\n)",
-    "tests/real/client.py": b'run("writer.py"); follow("tutorial/README.md")  # see support.md',
-    "tests/real/test_proxies.py": b'run("-m", "tests.real.bed"); follow("endpoints.md")',
+    "tests/real/client.py": b'run("writer.py"); follow("tutorial.md")  # see support.md',
+    "tests/real/test_proxies.py": b'run("-m", "tests.real.bed"); follow("api.md")',
     "tests/real/test_ungrouped.py": b"",
 }
 EVERY = "moves proxies ungrouped"
@@ -32,8 +32,8 @@ EVERY = "moves proxies ungrouped"
         ("tests/real/writer.py", "moves"),
         ("tests/real/bed/__main__.py", "proxies"),
         ("tests/real/bed/lived-in/ssh.sh", "proxies"),
-        ("docs/how-to/endpoints.md", "proxies"),
-        ("docs/tutorial/README.md", "moves"),
+        ("docs/reference/api.md", "proxies"),
+        ("docs/tutorial.md", "moves"),
         ("README.md", ""),
         ("docs/reference/support.md", ""),
         ("tests/test_sizes.py", ""),

@@ -40,7 +40,7 @@ def test_every_page_that_a_message_names_is_installed(wheel: Path):
     source = "".join(file.read_text(encoding="utf-8") for file in (ROOT / "src/tuchanka").rglob("*.py"))
     pages = set(re.findall(r"\bdocs/[a-z/_-]+\.md", source))
     assert len(pages) > 5
-    assert {f"tuchanka/{page}" for page in pages} <= names
+    assert {"tuchanka/man/tuchanka.1", *(f"tuchanka/{page}" for page in pages)} <= names
 
 
 def test_the_installed_program_needs_no_checkout(wheel: Path, installed: Path, tmp_path: Path):

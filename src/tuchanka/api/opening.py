@@ -159,7 +159,7 @@ def _refuse_unsupported(call: Call, topology: Topology) -> None:
         refuse_servers(call, topology)
     if topology.adopted and command not in MANAGED:
         what = f"'{command}' is not supported on an adopted cluster, which keeps its own files and resource agent"
-        hint = "see docs/how-to/adopt.md for the supported commands"
+        hint = "see docs/reference/support.md#commands for the supported commands"
         raise DeploymentError(what, where=where, hint=hint, code="unsupported")
     if not topology.managed:
         what = f"'{command}' may change the cluster, which is not managed"
@@ -216,8 +216,7 @@ def refuse_servers(call: Call, topology: Topology) -> None:
     """Raise ``DeploymentError`` unless the topology describes a lab."""
     if topology.on_servers:
         what = f"'{call.command}' needs a lab, not servers"
-        page = "adopt" if topology.adopted else "deploy"
-        hint = f"see docs/how-to/{page}.md for the supported commands"
+        hint = "see docs/reference/support.md#commands for the supported commands"
         raise DeploymentError(what, where=topology.source, hint=hint, code="needs-lab")
 
 

@@ -55,5 +55,5 @@ def _describe_link(node: str, link: LinkState) -> Finding:
         return report("link-down", says, "check the switch and the MTU, and that no firewall drops ICMP echo")
     if link.silent_gateways:
         return report("gateway-silent", says, "check that router; its silence alone moves no primary")
-    hint = "check the links in corosync.conf, and the firewall; docs/how-to/deploy.md lists the ports"
+    hint = "check the links in corosync.conf, and the firewall; docs/reference/security.md#ports lists the ports"
     return report("link-down", says, hint)

@@ -41,7 +41,7 @@ def check_template(template: str) -> str:
         if name not in {*MEMBERS, SECRET}:
             raise ValueError(
                 f"uses ${name}, which is no member of a message",
-                "see docs/reference/events.md, or write $$ for a dollar sign",
+                "see docs/reference/alarms.md#templates, or write $$ for a dollar sign",
             )
     try:
         json.loads(template if is_json(template) else "{}")

@@ -123,7 +123,7 @@ class Patroni:
 
 @dataclass(frozen=True, slots=True)
 class Helpers:
-    """Whether Pacemaker runs with tuchanka's additions; docs/reference/failover.md describes them."""
+    """Whether Pacemaker runs with tuchanka's additions; node/agent/README.md describes them."""
 
     stock: Annotated[bool, Key("turn all helpers off, for stock PAF and Pacemaker", change="fence agent")] = False
 

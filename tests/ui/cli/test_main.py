@@ -155,8 +155,8 @@ def test_an_environment_that_is_older_than_the_program_says_how_to_update_it():
 
 def test_what_an_error_suggests_has_the_programs_own_options_and_the_manuals_place():
     ours = Globals(lab=Path("my lab"), topology=Path("my.toml"))
-    told = "see docs/how-to/archive.md; 'tuchanka exec a -- ls' shows it, and 'tuchanka up --help' says more"
-    place = Path(__file__).parents[3] / "docs/how-to/archive.md"
+    told = "see docs/backup.md; 'tuchanka exec a -- ls' shows it, and 'tuchanka up --help' says more"
+    place = Path(__file__).parents[3] / "docs/backup.md"
     assert worded(ours, told) == (
         f"see {place}; 'tuchanka exec a --lab 'my lab' --topology my.toml -- ls' shows it, and "
         "'tuchanka up --help' says more"

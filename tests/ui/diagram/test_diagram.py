@@ -29,7 +29,6 @@ from tuchanka.ui.diagram.model import Picture, meanings
 from tuchanka.ui.diagram.plan import kinds, planned
 
 HERE = Path(__file__).parent
-IMAGES = HERE.parents[2] / "docs" / "images"
 DEFAULT = load(None)
 SEVEN = load(HERE / "seven.toml")
 FENCING = load(HERE.parents[2] / "examples" / "fencing.toml")
@@ -133,19 +132,12 @@ PICTURES = GOLDEN | {
 
 
 @pytest.mark.parametrize("cluster", DEFAULT.clusters, ids=lambda cluster: cluster.name)
-def test_the_pictures_of_the_manual_are_those_of_the_built_in_topology(cluster: Cluster):
-    check_golden(IMAGES / f"{cluster.name}.svg", svg(planned(DEFAULT, cluster)))
+def test_the_pictures_of_the_built_in_topology(cluster: Cluster):
+    check_golden(HERE / "golden" / f"{cluster.name}.svg", svg(planned(DEFAULT, cluster)))
 
 
-def test_the_manual_shows_every_picture_and_no_other():
-    pages = "".join(page.read_text(encoding="utf-8") for page in IMAGES.parent.rglob("*.md"))
-    shown = set(re.findall(r"images/(tuchanka[^)]*\.svg)\)", pages))
-    assert shown == {f"{cluster.name}.svg" for cluster in DEFAULT.clusters}
-    assert shown == {file.name for file in IMAGES.glob("tuchanka*.svg")}
-
-
-def test_the_picture_of_the_page_about_fencing_is_that_of_its_example():
-    check_golden(IMAGES / "fencing.svg", svg(planned(FENCING, FENCING.cluster("tuchanka2"))))
+def test_the_picture_of_the_example_with_fencing_devices():
+    check_golden(HERE / "golden" / "fencing.svg", svg(planned(FENCING, FENCING.cluster("tuchanka2"))))
 
 
 @pytest.mark.parametrize("name", GOLDEN)

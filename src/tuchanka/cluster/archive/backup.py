@@ -51,7 +51,7 @@ def must_be_archived(deployment: Deployment, instance: Instance) -> None:
     """
     if deployment.topology.archive is None or not instance.archive:
         what = f"{instance.name} has no archive"
-        hint = "see docs/how-to/archive.md to configure an archive"
+        hint = "see docs/backup.md to configure an archive"
         raise DeploymentError(what, where=deployment.topology.source, hint=hint, code="no-archive")
 
 

@@ -42,7 +42,7 @@ def require_part(part: Part | None, cluster: Cluster) -> Part:
     """
     if part is None:
         what = f"this operation is not supported on a {cluster.stack.capitalize()} cluster"
-        hint = f"see docs/reference/{cluster.stack}.md for the supported operations"
+        hint = "see docs/setups.md#patroni for the supported operations"
         raise DeploymentError(what, where=cluster.name, hint=hint, code="unsupported")
     return part
 

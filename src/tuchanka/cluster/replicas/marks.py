@@ -56,7 +56,8 @@ async def permit_start(deployment: Deployment, cluster: Cluster) -> list[str]:
         if is_detached or (replica.name in marked and not await read_mark(replica, files.DETACHING)):
             await together(*(write_mark(node, files.SUPERSEDED, replica.name) for node in nodes))
             what = f"the detached replica {replica.name} has taken its place"
-            raise DeploymentError(what, where=cluster.name, hint="see docs/how-to/disaster.md", code="superseded")
+            hint = "see docs/emergencies.md#both-nodes-are-lost"
+            raise DeploymentError(what, where=cluster.name, hint=hint, code="superseded")
     for name in marked - {replica.name for replica in answering}:
         hint = f"if {name} is off for good, remove {files.SUPERSEDED} on each node"
         what = f"{name} does not answer, and may have taken this cluster's place"

@@ -82,7 +82,7 @@ def check_limits(
 def list_warnings(instance: Instance, replicas: Iterable[str]) -> Iterator[Problem]:
     """Yield a warning for each replica outside the topology, which will not follow a failover. Pure."""
     for replica in replicas:
-        hint = "after apply, list all nodes in its primary_conninfo; see docs/how-to/single-server.md"
+        hint = "after apply, list all nodes in its primary_conninfo; see docs/existing.md"
         yield Problem(instance.name, f"{replica} is not in the topology, and will not follow a failover", hint)
 
 

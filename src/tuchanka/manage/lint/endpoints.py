@@ -107,7 +107,7 @@ def _lint_proxy(topology: Topology, instance: Instance, proxy: Proxy, key: str) 
         yield Problem(f"{key}.machines", what, "add a proxy in another site", "warning")
     rules = find_proxy_rules(topology, instance)
     yield from (Problem(f"{key}.accept_networks", breach, BREACH_HINT) for breach in rules.breaches)
-    hint = "let these clients connect to the nodes, or see 'Access rules' in docs/reference/proxies.md"
+    hint = "let these clients connect to the nodes, or see docs/applications.md#access-rules-of-proxies"
     yield from (Problem(key, refusal, hint, "warning") for refusal in rules.refusals)
     if proxy.is_pooled:
         yield from _check_pooler(instance, proxy, key)

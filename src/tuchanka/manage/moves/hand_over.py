@@ -341,7 +341,7 @@ async def _take(old: Sessions, new: Sessions, move: Move, budget_s: float) -> Al
     for name, leftovers in zip(old.databases, left, strict=True):
         if leftovers:
             what = f"has {', '.join(leftovers)}, which would be lost, so {old.side.name} stays in service"
-            hint = "see the restrictions in docs/how-to/moves.md, then repeat the command"
+            hint = "see the restrictions in docs/upgrade.md#move-a-database, then repeat the command"
             raise DeploymentError(what, where=name, hint=hint, code="cutover-would-lose-data")
     if move.upgrades:
         await must_have_no_more(old.side, old.admin, move)

@@ -37,7 +37,7 @@ def select_archived_instances(deployment: Deployment, name: str | None) -> tuple
         must_be_archived(deployment, cluster.instance(name))
         return ((cluster, cluster.instance(name)),)
     if deployment.topology.archive is None:
-        hint = "see docs/how-to/archive.md to configure an archive"
+        hint = "see docs/backup.md to configure an archive"
         raise DeploymentError("has no archive", where=deployment.topology.source, hint=hint, code="no-archive")
     return tuple(
         (cluster, instance)

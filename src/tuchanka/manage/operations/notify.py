@@ -13,7 +13,7 @@ from tuchanka.topology.types import Cluster
 async def send_test_messages(deployment: Deployment, clusters: Sequence[Cluster]) -> dict[str, str]:
     """Return node → why its message was not delivered, which is empty if it was."""
     if deployment.topology.notify is None:
-        hint = "add [notify] as in docs/how-to/notify.md, and run 'tuchanka apply'"
+        hint = "add [notify] as in docs/monitor.md#get-notified, and run 'tuchanka apply'"
         raise DeploymentError("has no table [notify]", where=deployment.topology.source, hint=hint, code="no-notify")
 
     async def send(node: Node) -> tuple[str, str]:

@@ -38,7 +38,7 @@ ROLE = "SHOW in_hot_standby"
 NO_RESPONSE = 2
 """The status of pg_isready without a server."""
 UNGUARDED = "the old nodes do not wait for this replica, so they start a second primary if they return"
-FROM_ARCHIVE = "recover from the archive (docs/how-to/disaster.md)"
+FROM_ARCHIVE = "recover from the archive (docs/emergencies.md#both-nodes-are-lost)"
 
 
 def check_successor(replica: Replica, *, is_disaster: bool, force: bool) -> None:

@@ -1,6 +1,6 @@
 """The verdict on each trial: a pure function of the history.
 
-``docs/reference/measuring.md`` says in words what each figure means and what it doesn't show.
+The README.md of ``measure`` says in words what each figure means and what it doesn't show.
 """
 
 import math

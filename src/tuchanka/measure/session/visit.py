@@ -37,9 +37,9 @@ HINTS = {
 """What stands in an error → what to do about it."""
 STATES = {
     "42501": "have a DBA create a table for you: see --table",
-    "3F000": "create the table first: see --table in the manual",
-    "42P01": "create the table first: see --table in the manual",
-    "42703": "the table lacks a column: see --table in the manual",
+    "3F000": "create the table first: see docs/test.md#measure-any-postgresql",
+    "42P01": "create the table first: see docs/test.md#measure-any-postgresql",
+    "42703": "the table lacks a column: see docs/test.md#measure-any-postgresql",
     "53100": "free disk space on the server",
     "25006": ALSO_PRIMARY,
 }

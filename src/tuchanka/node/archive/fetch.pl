@@ -11,7 +11,7 @@
 # absent file for a second, or throughout a quick promotion. A standby reads a complete segment from pg_wal.
 #
 # PostgreSQL follows the highest timeline whose history this program returns, and numbers its own next timeline above that.
-# docs/internals/timelines.md says which histories a standby gets, and why.
+# README.md in this directory of the source says which histories a standby gets, and why.
 #
 # With ARCHIVE_FETCH=patient in the environment (pg_rewind, a restore) nothing is remembered, and the deadline is long.
 #

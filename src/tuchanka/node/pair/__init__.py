@@ -1,4 +1,4 @@
 """The keeper of a synchronous pair: a program on each node that decides which copy may commit without the other.
 
-docs/reference/pairs.md describes the protocol, and tests/stacks/pacemaker/pair/model.py checks it exhaustively.
+README.md describes the protocol, and tests/stacks/pacemaker/pair/model.py checks it exhaustively.
 """

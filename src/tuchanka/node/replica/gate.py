@@ -27,7 +27,7 @@ async def check_start(machine: Runner) -> None:
     """Raise unless another node already serves, or every promotable replica says that it is still a replica."""
     if Path(files.SUPERSEDED).exists():
         what = f"the detached replica {read_text(files.SUPERSEDED).strip()} has taken this cluster's place"
-        raise NeedsAdministrator(what, hint="see docs/how-to/disaster.md for the return")
+        raise NeedsAdministrator(what, hint="see docs/emergencies.md#both-nodes-are-lost for the return")
     if not (text := read_text(files.WATCH_SETTINGS)):
         return
     settings = files.parse_watch_settings(text)

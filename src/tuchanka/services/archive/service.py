@@ -219,7 +219,7 @@ def programs_conf(
         "SECOND": archive.second and " ".join(SECOND.environment),
     }
     return (
-        "# Settings of pgbackrest-push and pgbackrest-fetch, NAME=value: see docs/how-to/archive.md.\n"
+        "# Settings of pgbackrest-push and pgbackrest-fetch, NAME=value: see docs/backup.md.\n"
         f"PUSH_TIMEOUT_S={push_s}\nFETCH_TIMEOUT_S={fetch_s}\nBREAKER_S={BREAKER_S}\n"
         f"WHEN_STUCK={archive.when_stuck}\n"
     ) + "".join(f"{name}={value}\n" for name, value in optional.items() if value)

@@ -24,7 +24,7 @@ from tuchanka.topology.types import Cluster, Topology
 from tuchanka.trials.acceptance.inspection import refuse_used
 from tuchanka.trials.acceptance.steps import StepOutcome
 
-BY_HAND = "empty the servers as docs/how-to/acceptance.md describes"
+BY_HAND = "empty the servers as docs/deploy.md#empty-the-servers-after-a-failed-test describes"
 # Objects that initdb creates have OIDs below 16384.
 FIND_USER_DATA = """\
 select 'the database ' || datname from pg_database where oid >= 16384 and datname <> '{heartbeat}'

@@ -46,7 +46,7 @@ async def refuse_used(server: Node) -> None:
     """Raise ``DeploymentError`` if the server has PostgreSQL data or a deployment, or serves a cluster."""
     found = await server.run(["sh", "-c", FIND_USE, "find-data", HOME], timeout=SEARCH_S)
     if use := found.stdout.strip():
-        hint = "the acceptance test resets its servers, so list only empty servers (docs/how-to/acceptance.md)"
+        hint = "the acceptance test resets its servers, so list only empty servers (docs/deploy.md#test-the-servers)"
         raise DeploymentError(printable(use), where=server.name, hint=hint, code="not-disposable")
 
 

@@ -39,7 +39,7 @@ def sync(
     cluster = deployment.topology.cluster_with_instance(instance)
     if not deployment.topology.accounts.directory:
         raise DeploymentError(
-            "no LDAP directory is configured", where=deployment.topology.source, hint="see docs/how-to/accounts.md"
+            "no LDAP directory is configured", where=deployment.topology.source, hint="see docs/setups.md#accounts"
         )
     primary = deployment.machine(run(find_primary_node(deployment, cluster, cluster.instance(instance))))
     command = [

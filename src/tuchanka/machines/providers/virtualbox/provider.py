@@ -53,7 +53,7 @@ def missing() -> Missing:
 def experimental(topology: Topology) -> Problem:
     """Return the warning, for any topology, that the VirtualBox provider is experimental."""
     what = "'virtualbox' is experimental: no test has booted a VirtualBox machine yet"
-    return Problem("provider", what, "see docs/how-to/vms.md, which describes how to report your results", "warning")
+    return Problem("provider", what, "see docs/test.md#virtual-machines", "warning")
 
 
 # --- A network that is left alone

@@ -53,7 +53,7 @@ def _select_asked_files(change: TopologyChange, machine: str) -> dict[str, Chang
     paths = change.plan.asked[machine]
     if paths and machine in change.plan.silent:
         what = "is unreachable, so its files can't be changed"
-        hint = "run 'tuchanka up' to start it; if it is lost, first replace it (docs/how-to/replace.md)"
+        hint = "run 'tuchanka up' to start it; if it is lost, first replace it (docs/operate.md#replace-a-node)"
         raise DeploymentError(what, where=machine, hint=hint, code="node-unavailable")
     running_instances = {instance.name for instance in instances_on(change.stable, machine)}
     impacts = {}

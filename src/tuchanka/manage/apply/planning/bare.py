@@ -110,7 +110,7 @@ def _report_used_vips(machine: str, shown: Mapping[str, str]) -> Iterator[Proble
             continue
         who = f"the router {owner[1]} ({owner[0]})" if owner[1:] else f"the machine with the MAC address {owner[0]}"
         what = f"{who} answers ARP for unused addresses, and would take the clients of the VIP {name}"
-        hint = "turn proxy ARP off there, or use a proxy or a list of hosts instead (docs/how-to/endpoints.md)"
+        hint = "turn proxy ARP off there, or use a proxy or a list of hosts (docs/applications.md#choose-an-endpoint)"
         yield Problem(machine, what, hint)
 
 
@@ -346,5 +346,5 @@ async def try_ports(
     for name, blocked in zip(machines, closed, strict=True):
         if blocked:
             what = ", ".join(_describe_way(topology, *ways[way], way.split(":")[1]) for way in blocked)
-            hint = "open the firewall; docs/how-to/deploy.md lists the ports"
+            hint = "open the firewall; docs/reference/security.md#ports lists the ports"
             raise DeploymentError(f"can't reach {what}", where=name, hint=hint, code="port-blocked")

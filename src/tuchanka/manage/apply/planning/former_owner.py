@@ -32,7 +32,7 @@ LOOK_S, RELEASE_S = 60, 180
 KINDS = ("role", "node", "path", "voter", "port", "life", "peer", "answers", "archive", "written", "end")
 HAS_DATA = {
     "node": "use another machine, or first run 'tuchanka leave' for that deployment",
-    "replica": "its data may be newer than the archive, so see docs/how-to/disaster.md; or use another machine",
+    "replica": "its data may be newer than the archive, so see docs/emergencies.md; or use another machine",
 }
 
 

@@ -15,7 +15,7 @@ HOLD, REACH = (Path(__file__).with_name(f"{verb}_vip.pl").read_text(encoding="ut
 REACH_S, HOLD_S = 10, 30
 WITHOUT_VIP = (
     "clouds and filtering hypervisors deliver only the addresses that they have assigned; permit the address, or "
-    "remove the VIPs and use a proxy or a list of hosts (docs/how-to/endpoints.md)"
+    "remove the VIPs and use a proxy or a list of hosts (docs/applications.md#choose-an-endpoint)"
 )
 
 

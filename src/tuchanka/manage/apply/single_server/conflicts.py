@@ -178,7 +178,7 @@ def _check_slots(instance: Instance, server: SingleServer) -> Iterator[Finding]:
     lost = [slot for slot in list_kept_slots(instance, server) if not (slot.failover and instance.failover_slots)]
     hint = "plan to set up their clients again"
     if any(slot.plugin for slot in lost):
-        hint += ", or see docs/how-to/cdc.md"
+        hint += ", or see docs/applications.md#change-data-capture"
     if lost:
         yield f"a failover does not move these slots: {', '.join(slot.name for slot in lost)}", hint
 

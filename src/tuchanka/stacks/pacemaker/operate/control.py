@@ -113,7 +113,7 @@ async def stop_node(cluster: Cluster, node: Node) -> None:
 async def _stop_service(cluster: Cluster, node: Node, service: str) -> None:
     """Stop one service of the stack.
 
-    A node whose pacemakerd was replaced is reset by its watchdog while it stops (docs/reference/failover.md), when
+    A node whose pacemakerd was replaced is reset by its watchdog while it stops, when
     its resources are stopped already. That is as good a stop.
     """
     try:
