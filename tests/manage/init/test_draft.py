@@ -37,7 +37,7 @@ def draft(servers: Sequence[ServerFacts], **options: Any) -> Draft:
     choices = Choices(name="prod", instance="shop", passphrase_file="my.passphrase", vip="10.77.0.101")
     made = draft_topology(servers, replace(choices, **options), ask_user)
     assert [finding for finding in lint(parse(made.text, "my.toml")) if finding.severity == "error"] == []
-    assert max(map(len, made.text.splitlines())) <= 80
+    assert sum(line[:1] not in {"", "#"} for line in made.text.splitlines()) <= 20
     return made
 
 
@@ -62,12 +62,32 @@ def test_the_draft_is_the_recommended_example_with_an_archive():
         ("/mnt/backups", {"directory": "/mnt/backups"}),
     ],
 )
-def test_a_draft_with_a_receiver_and_a_second_repository_has_at_most_20_lines(place: str, keys: dict[str, str]):
-    made = draft(make_servers(FLAT), url_file="secrets/hook", second_repository=place, ssh_config="/etc/my_ssh")
-    assert sum(line[:1] not in {"", "#"} for line in made.text.splitlines()) <= 20
+@pytest.mark.parametrize(
+    ("networks", "options"),
+    [
+        ([FLAT], {}),
+        ([ROUTED], {"vip": "none"}),
+        ([FLAT, [f"eth1 10.9.0.{number}/24" for number in (1, 2, 3)]], {"client_subnet": "10.77.0.0/24"}),
+        ([(*FLAT[:2], "eth0 172.31.0.5/20")], {"addresses": {"admin@qw": "192.0.2.9"}}),
+    ],
+    ids=["flat", "routed", "two networks", "nat"],
+)
+def test_a_draft_with_every_option_has_at_most_20_lines(
+    place: str, keys: dict[str, str], networks: list[Sequence[str]], options: dict[str, Any]
+):
+    servers = [replace(server, host=f"admin@{server.host}") for server in make_servers(*networks)]
+    options = options | {"port": "5433", "allow": "10.5.0.0/16", "ssh_config": "/etc/my_ssh"}
+    made = draft(servers, url_file="secrets/hook", second_repository=place, **options)
     assert tomllib.loads(made.text)["archive"]["second"] == keys
     assert {problem.where for problem in lint(parse(made.text, "my.toml"))}.isdisjoint({"archive", "notify"})
     assert made.secret_files == ("my.passphrase", "secrets/hook", "s3.key")
+
+
+def test_the_commented_keys_work_where_they_stand():
+    text = draft(make_servers(FLAT)).text
+    assert max(map(len, text.splitlines())) <= 80
+    topology = parse(text.replace("# notify.", "notify.").replace("# second ", "second "), "my.toml")
+    assert {problem.where for problem in lint(topology)}.isdisjoint({"archive", "notify"})
 
 
 def test_the_clients_networks_are_shown_and_can_be_chosen(capsys: pytest.CaptureFixture[str]):
@@ -133,7 +153,7 @@ def test_addresses_without_a_subnet_need_one_prefix_length():
 
 def test_a_witness_may_be_behind_nat():
     made = draft(make_servers((*FLAT[:2], "eth0 172.31.0.5/20")), addresses={"qw": "192.0.2.9"})
-    assert 'address = "192.0.2.9"\nprivate_address = "172.31.0.5"' in made.text
+    assert 'address = "192.0.2.9", private_address = "172.31.0.5"' in made.text
 
 
 def test_ssh_names_become_unique_machine_names():

@@ -85,20 +85,47 @@ def draft_topology(servers: Sequence[ServerFacts], choices: Choices, ask: Ask) -
         choices=choices,
         members=members,
         version=SYSTEMS[release.family or "debian"].own_postgresql.get(release.name, OWN_VERSION),
-        is_routed=is_routed,
+        ssh=_describe_ssh(members, choices.ssh_config),
+        sites=_describe_sites(members) if is_routed else None,
         port=port,
         usual_port=USUAL_PORT,
         client_networks=client_networks,
         url_file=url_file,
+        usual_url_file=URL_FILE,
         second_repository=second_repository,
-        vip=vip,
-        vip_name=plain_name(choices.instance, names),
-        quote=partial(json.dumps, ensure_ascii=False),
+        vip=vip and _describe_vip(vip, choices.instance, names),
+        quote=_format_toml,
     )
     warnings = [*_list_warnings(members)]
     if "key_file" in second_repository:
         warnings.append(f"put the S3 access key and the secret key into {S3_KEY_FILE}, a line each")
     return Draft(text, members, tuple(warnings), (choices.passphrase_file, url_file or URL_FILE, S3_KEY_FILE))
+
+
+def _format_toml(value: object) -> str:
+    """Return a string, a list of strings, or a dictionary with bare keys as a TOML value on one line."""
+    if not isinstance(value, Mapping):
+        return json.dumps(value, ensure_ascii=False)
+    pairs = ", ".join(f"{key} = {_format_toml(item)}" for key, item in value.items())
+    return f"{{ {pairs} }}" if pairs else "{}"
+
+
+def _describe_ssh(members: Sequence[Member], config: str | None) -> dict[str, object]:
+    """Return the table ``ssh``: the SSH configuration file, and the hosts that differ from their machines' names."""
+    hosts = {member.name: member.facts.host for member in members if member.name != member.facts.host}
+    return {key: value for key, value in (("config", config), ("hosts", hosts)) if value}
+
+
+def _describe_sites(members: Sequence[Member]) -> dict[str, dict[str, str]]:
+    """Return the table ``sites`` for two nodes in different subnets, of which the first is ``network.subnet``."""
+    second = members[1]
+    return {member.site: {} for member in members} | {second.site: {"subnet": str(second.attachment.subnet)}}
+
+
+def _describe_vip(vip: IPv4Address, instance: str, machines: Sequence[str]) -> str | dict[str, str]:
+    """Return the value of ``primary_vip``: the address, with a name if the VIP can't have the instance's name."""
+    name = plain_name(instance, machines)
+    return str(vip) if name == instance else {"name": name, "address": str(vip)}
 
 
 def name_machines(servers: Sequence[ServerFacts], cluster: str) -> list[str]:
