@@ -14,7 +14,7 @@ from results import record, watch_host
 
 from measure import tuchanka
 
-EXAMPLE = Path(__file__).parents[1] / "examples" / "two-clusters.toml"
+EXAMPLE = Path(__file__).parents[1] / "tests/asynchronous/two-clusters.toml"
 CHANGES = (("postgresql = 15\n", ""), ("[network]", '[machine]\ndata_disk = "8GiB"\n\n[network]'))
 VIP = "192.168.97.101"
 

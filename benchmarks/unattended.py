@@ -17,7 +17,6 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pairs
-from pgbench import changed
 from results import LOAD, watch_host
 
 from measure import tuchanka
@@ -38,7 +37,7 @@ from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.targets import make_target
 
 FAST, POWER_LOSS = "Pacemaker, fast", "power loss of the primary"
-TOPOLOGIES = pairs.TOPOLOGIES | {FAST: changed(pairs.PACEMAKER, [('"steady"', '"fast"')])}
+TOPOLOGIES = pairs.TOPOLOGIES | {FAST: f'profile = "fast"\n{pairs.PACEMAKER}'}
 EVENTS = {
     "crash of PostgreSQL": ("kill-postgres", "primary", 0),
     "switchover": ("switchover", "cluster", 0),

@@ -34,9 +34,18 @@ def spell_out_pair(text: str) -> str:
     return text.replace("[witness]\n", f"{sites}[witness]\n")
 
 
+def read_example(name: str) -> str:
+    """Return a pair's example with a lab's provider and profile, and the VIP's name, for tests that edit those."""
+    text = locate_example(name).read_text(encoding="utf-8")
+    if "provider = " not in text:
+        text = text.replace("\n\n[network]", '\nprovider = "nspawn"\nprofile = "steady"\n\n[network]')
+    instance = re.findall(r"instances\.(\w+)]", text)[0]
+    return re.sub(r'primary_vip = (".*")', rf'primary_vip = {{ name = "{instance}", address = \1 }}', text)
+
+
 def spell_out_example(name: str) -> str:
     """Return ``spell_out_pair`` of an example."""
-    return spell_out_pair(locate_example(name).read_text(encoding="utf-8"))
+    return spell_out_pair(read_example(name))
 
 
 def add_weak_keys(text: str) -> str:

@@ -33,7 +33,8 @@ def test_the_pair_of_an_old_lab_and_of_its_snapshot_uses_the_vip(tmp_path: Path,
 
 @pytest.mark.parametrize("name", ["routed", "three-sites", "patroni", "servers", "two-clusters", "archive"])
 def test_a_key_is_added_exactly_where_the_old_default_differs(name: str):
-    text = (ROOT / f"examples/{name}.toml").read_text()
+    folder = "tests/asynchronous" if name in {"patroni", "two-clusters", "archive"} else "examples"
+    text = (ROOT / folder / f"{name}.toml").read_text()
     text = (
         spell_out_pair(text)
         if name in {"routed", "servers"}

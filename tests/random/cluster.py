@@ -19,7 +19,7 @@ from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.stacks.common.own_objects import list_own_roles
 from tuchanka.topology.load import load as read_topology
 
-WITH_ARCHIVE = Path(__file__).parents[2] / "examples" / "archive.toml"
+WITH_ARCHIVE = Path(__file__).parents[2] / "tests/asynchronous/archive.toml"
 PATIENCE_S = 600.0
 """On a busy host, what takes half a minute."""
 OURSELVES_S = 20.0

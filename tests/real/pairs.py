@@ -9,17 +9,16 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from tests.conftest import ROOT
 from tests.long.lane import SNAPSHOTS
 from tests.real.lab import CLUSTER, NODES, UP_S, RealLab, new_lab, wait_for
-from tests.topologies import HEALING, add_keys
+from tests.topologies import HEALING, add_keys, read_example
 from tuchanka.node.common.files import MAY_START
 from tuchanka.trials.faults.catalogue import CATALOGUE
 
 ARCHIVE = 'archive.host = "witness"\n'
 NOTIFY = """notify.command = 'logger -t notified "$TUCHANKA_EVENT $TUCHANKA_ALARM $TUCHANKA_TEXT"'\n"""
 
-EXAMPLE = (ROOT / "examples/pair.toml").read_text().replace("192.168.88.", "192.168.89.")
+EXAMPLE = read_example("pair").replace("192.168.88.", "192.168.89.")
 """The example, in the subnet of the addresses in ``tests.real.lab``. Appended keys belong to the instance."""
 RECOMMENDED = ARCHIVE + NOTIFY + EXAMPLE
 """The example with the archive and the notifications that docs/how-to/deploy.md adds."""

@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
 def test_fencing_devices_come_get_other_timeouts_and_go(watched: Watched, tmp_path: Path) -> None:
     assert watched
-    devices = (ROOT / "examples/fencing.toml").read_text()
+    devices = (ROOT / "tests/asynchronous/fencing.toml").read_text()
     without = devices.replace('\nfencing.levels = ["device", "watchdog"]', '\nfencing.levels = ["watchdog"]', 1)
     to_steady = ('profile = "fast"', 'profile = "steady"')
     with new_lab() as lab:
@@ -35,7 +35,7 @@ def test_fencing_devices_come_get_other_timeouts_and_go(watched: Watched, tmp_pa
 
 def test_patroni_gets_other_timeouts_and_synchronous_commits_and_goes_back(watched: Watched, tmp_path: Path) -> None:
     assert watched
-    first = (ROOT / "examples/patroni.toml").read_text()
+    first = (ROOT / "tests/asynchronous/patroni.toml").read_text()
     tight = first.replace('profile = "default"', 'profile = "tight"')
     with new_lab() as lab:
         pair = Changing(lab, tmp_path / "my.toml", CLUSTER)

@@ -124,7 +124,7 @@ def test_an_instance_begins_a_new_archive_in_a_bucket_and_returns_to_the_old_dat
         def ask(statement: str) -> str:
             return lab.run("psql", INSTANCE, "--", "-qAtc", statement).stdout.strip()
 
-        lab.run("--topology", str(ROOT / "examples/archive.toml"), "up", CLUSTER, seconds=UP_S)
+        lab.run("--topology", str(ROOT / "tests/asynchronous/archive.toml"), "up", CLUSTER, seconds=UP_S)
         ask("create table kept as select 'one' as word")
         lab.run("archive", "backup", INSTANCE, seconds=UP_S)
         first = wait_for_archive()

@@ -25,7 +25,7 @@ COUNT = "select count(*) from kept"
 def lab(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
     assert watched
     file = tmp_path_factory.mktemp("directories") / "topology.toml"
-    text = (ROOT / "examples/archive.toml").read_text().partition("[clusters.tuchanka4]")[0]
+    text = (ROOT / "tests/asynchronous/archive.toml").read_text().partition("[clusters.tuchanka4]")[0]
     file.write_text(text + KEYS)
     with new_lab() as made:
         made.run("--topology", str(file), "up", CLUSTER, seconds=UP_S)

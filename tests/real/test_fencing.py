@@ -16,7 +16,7 @@ from tuchanka.machines.providers import cgroups
 # It has a lab of its own; the tests that are marked `apart` take longer than the others without it.
 pytestmark = pytest.mark.lab
 
-EXAMPLE = Path(__file__).parents[2] / "examples" / "fencing.toml"
+EXAMPLE = Path(__file__).parents[2] / "tests/asynchronous/fencing.toml"
 TRIAL_S = 300.0
 TRIES = 3
 

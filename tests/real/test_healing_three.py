@@ -8,7 +8,6 @@ from tests.conftest import ROOT
 from tests.real.conftest import Watched
 from tests.real.pairs import start_pair
 from tests.real.test_healing import lose_primary_with_unconfirmed_commit, read_journal, wait_for_redundancy
-from tests.topologies import NO_HEALING
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -18,7 +17,7 @@ NODES = ("tuchanka3a", "tuchanka3b", "tuchanka3c")
 def test_three_nodes_heal_after_a_failover_and_after_a_blackout(watched: Watched, tmp_path: Path) -> None:
     assert watched
     text = (ROOT / "examples/three-sites.toml").read_text().replace('"fast"', '"steady"')
-    with start_pair(text.replace(NO_HEALING, ""), tmp_path) as lab:
+    with start_pair(text, tmp_path) as lab:
         lose_primary_with_unconfirmed_commit(lab, NODES[0], NODES)
         lab.run("power-on", NODES[0])
         assert wait_for_redundancy(lab, NODES) != NODES[0]

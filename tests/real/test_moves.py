@@ -16,7 +16,7 @@ from tests.real.many import UP_S, ManyLab, many_lab
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
-EXAMPLE = Path(__file__).parents[2] / "examples" / "two-clusters.toml"
+EXAMPLE = Path(__file__).parents[2] / "tests/asynchronous/two-clusters.toml"
 CONTENTS = """
 create table kept as select g, md5(g::text) as text from generate_series(1, 300000) g;
 alter table kept add primary key (g)

@@ -14,7 +14,7 @@ from tests.real.test_healing import MANUAL, ask, lose_primary_with_unconfirmed_c
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
 OLD, NEW = NODES
-PATRONI = (ROOT / "examples/patroni.toml").read_text()
+PATRONI = (ROOT / "tests/asynchronous/patroni.toml").read_text()
 TRAP = """
 create role app; grant create on schema public to public; set role app;
 create function step(json, text, text) returns json language sql as 'select $1';

@@ -11,7 +11,7 @@ from tests.real.lab import CLUSTER, UP_S, RealLab, new_lab, wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart]
 
-EXAMPLE = Path(__file__).parents[2] / "examples" / "patroni.toml"
+EXAMPLE = Path(__file__).parents[2] / "tests/asynchronous/patroni.toml"
 FILL = """
 . /etc/tuchanka/etcdctl.env
 echo 'ETCD_QUOTA_BACKEND_BYTES="16777216"' >> /etc/default/etcd

@@ -12,7 +12,7 @@ from tests.real.pairs import start_pair
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
-EXAMPLES = {"pacemaker": "pair.toml", "patroni": "patroni.toml"}
+EXAMPLES = {"pacemaker": "examples/pair.toml", "patroni": "tests/asynchronous/patroni.toml"}
 ARCHIVE = '\n[archive]\nhost = "witness"\n'
 REPOSITORY = "/var/lib/postgresql/archive"
 RESTORE = ("archive", "restore", INSTANCE, "--yes", "--at")
@@ -29,7 +29,7 @@ def pair(
     request: pytest.FixtureRequest, watched: Watched, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[RealLab]:
     assert watched
-    text = (ROOT / "examples" / EXAMPLES[request.param]).read_text() + ARCHIVE
+    text = (ROOT / EXAMPLES[request.param]).read_text() + ARCHIVE
     with start_pair(text, tmp_path_factory.mktemp("recovery")) as lab:
         lab.run("archive", "backup", INSTANCE)
         yield lab

@@ -53,6 +53,7 @@ standby_vips = [{{ name = "krogan2s1", address = "{CLIENTS}.104" }}]
 
 
 def add_client_network(text: str) -> str:
+    text = re.sub(r'{ address = "192.168.89.(\d+)"', rf'\g<0>, client_address = "{CLIENTS}.\1"', text)
     text = re.sub(r'(?m)^address = "192.168.89.(\d+)"', rf'\g<0>\nclient_address = "{CLIENTS}.\1"', text)
     text = text.replace("192.168.89.103", f"{CLIENTS}.103")
     return text.replace("[network]\n", f'[network]\nclient_subnet = "{CLIENTS}.0/24"\n')

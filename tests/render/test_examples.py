@@ -1,15 +1,22 @@
 """Every example: nothing to say against it but what it is there to show."""
 
+import tomllib
+from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import replace
+from functools import reduce
+from operator import getitem
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+from tuchanka.base.errors import TopologyError
 from tuchanka.manage.install.machines import tree
 from tuchanka.manage.lint.topology import lint
 from tuchanka.node.restore_cli import SETTINGS
 from tuchanka.topology.failover import ALL
-from tuchanka.topology.load import load
+from tuchanka.topology.load import build_topology, load
 
 FOLDER = Path(__file__).parents[2] / "examples"
 EXAMPLES = sorted(FOLDER.glob("*.toml"))
@@ -64,3 +71,22 @@ def test_three_sites_and_seven_nodes_without_a_witness():
     assert three.witness is seven.witness is None
     assert [len(cluster.nodes) for cluster in (*three.clusters, *seven.clusters)] == [3, 7]
     assert [len(cluster.instances) for cluster in seven.clusters] == [2]
+
+
+def list_keys(table: dict[str, Any], path: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
+    for key, value in table.items():
+        yield (*path, key)
+        if isinstance(value, dict):
+            yield from list_keys(value, (*path, key))
+
+
+@pytest.mark.parametrize("example", EXAMPLES, ids=lambda path: path.stem)
+def test_no_key_repeats_a_default(example: Path):
+    text = example.read_text()
+    whole, superfluous = build_topology(tomllib.loads(text), "", FOLDER, existing=False), []
+    for path in list_keys(tomllib.loads(text)):
+        document = tomllib.loads(text)
+        del reduce(getitem, path[:-1], document)[path[-1]]
+        with suppress(TopologyError):  # the key is required
+            superfluous += [path] * (build_topology(document, "", FOLDER, existing=False) == whole)
+    assert superfluous == []

@@ -19,7 +19,7 @@ from tuchanka.topology.load import load
 from tuchanka.topology.types import Cluster
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
-TOPOLOGY = load(EXAMPLES / "services.toml")
+TOPOLOGY = load(EXAMPLES.parent / "tests/asynchronous/services.toml")
 FINE = "@@services\n\n"
 # As the agent of the standby said it after the primary's node had lost its power.
 SEEN = {

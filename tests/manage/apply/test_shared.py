@@ -89,7 +89,7 @@ def test_what_pacemaker_would_do_is_read():
 
 
 def test_a_new_dcs_has_what_was_rendered():
-    file = machine_files(load(ROOT / "examples/patroni.toml"), "tuchanka2a")["/etc/patroni/17-krogan2.yml"]
+    file = machine_files(load(ROOT / "tests/asynchronous/patroni.toml"), "tuchanka2a")["/etc/patroni/17-krogan2.yml"]
     assert dict(read_bootstrap(file.content)) == dict(flatten(json.loads((RECORDED / "dcs.json").read_text())))
 
 

@@ -5,7 +5,7 @@ from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.manage.upgrade.new_version import with_instance
 from tuchanka.topology.load import load, parse
 
-ARCHIVE = Path(__file__).parents[3] / "examples" / "archive.toml"
+ARCHIVE = Path(__file__).parents[3] / "tests/asynchronous/archive.toml"
 
 
 def test_nothing_on_a_node_names_the_old_version_once_the_new_one_is_adopted():

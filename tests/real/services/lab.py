@@ -8,7 +8,7 @@ from typing import Any
 from tests.real.lab import AS_POSTGRES, CLUSTER, UP_S, ProcessWatch, RealLab
 from tuchanka.base.runner import ENVIRONMENT
 
-EXAMPLE = Path(__file__).parents[3] / "examples" / "services.toml"
+EXAMPLE = Path(__file__).parents[3] / "tests/asynchronous/services.toml"
 NODE = "tuchanka2a"
 RAW = ("--stanza=krogan2", "--raw")
 

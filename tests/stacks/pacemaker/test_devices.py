@@ -15,7 +15,7 @@ from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports
 from tuchanka.topology.load import load
 from tuchanka.ui.tui.cluster_state import state_view
 
-CLUSTER = load(Path(__file__).parents[3] / "examples" / "fencing.toml").cluster("tuchanka2")
+CLUSTER = load(Path(__file__).parents[3] / "tests/asynchronous/fencing.toml").cluster("tuchanka2")
 SILENT = f"the fencing device of {A} doesn't answer ('fence-{A}')"
 DONE = Fencing(A, B, f"fence-{A}", 1795743517.0, 1795743517.98, well=True)
 

@@ -6,7 +6,7 @@ from tests.topologies import add_weak_keys, omit_weak_keys
 from tuchanka.topology.load import load, parse
 from tuchanka.topology.types import Topology
 
-EXAMPLE = Path(__file__).parents[3] / "examples" / "patroni.toml"
+EXAMPLE = Path(__file__).parents[3] / "tests/asynchronous/patroni.toml"
 VIP = 'primary_vip = { name = "krogan2", address = "192.168.98.103" }'
 """The line of the example after which an instance gets further keys."""
 

@@ -31,7 +31,7 @@ from tuchanka.ui.diagram.plan import kinds, planned
 HERE = Path(__file__).parent
 DEFAULT = load(None)
 SEVEN = load(HERE / "seven.toml")
-FENCING = load(HERE.parents[2] / "examples" / "fencing.toml")
+FENCING = load(HERE.parents[2] / "tests/asynchronous/fencing.toml")
 WHEN = "2026-11-22 21:30:05"
 
 

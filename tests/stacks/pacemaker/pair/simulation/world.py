@@ -32,7 +32,7 @@ class Setup:
     """The example pair with the timeouts and the keepers' settings that tuchanka renders for a profile."""
 
     def __init__(self, profile: str, *, commit_fence: bool) -> None:
-        text = EXAMPLE.read_text().replace('"steady"', f'"{profile}"')
+        text = f'profile = "{profile}"\n{EXAMPLE.read_text()}'
         topology = parse(add_keys(text, cluster=f"fencing.commit_fence = {str(commit_fence).lower()}\n"), "pair.toml")
         (self.cluster,) = topology.clusters
         (self.instance,) = self.cluster.instances

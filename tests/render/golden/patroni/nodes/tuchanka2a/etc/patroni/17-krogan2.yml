@@ -30,9 +30,12 @@ bootstrap:
     loop_wait: 10
     retry_timeout: 10
     primary_start_timeout: 300
-    maximum_lag_on_failover: 1048576
+    maximum_lag_on_failover: 1125899906842624
     check_timeline: true
     failsafe_mode: false
+    synchronous_mode: true
+    synchronous_node_count: 1
+    synchronous_mode_strict: false
     # Logical replication slots belong to their clients. Patroni would drop them at the next restart.
     ignore_slots:
     - type: logical
@@ -85,4 +88,4 @@ postgresql:
       sslrootcert: /etc/tuchanka/replication-krogan2.pem
 
 watchdog:
-  mode: "automatic"
+  mode: "required"
