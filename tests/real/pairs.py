@@ -21,7 +21,7 @@ NOTIFY = """notify.command = 'logger -t notified "$TUCHANKA_EVENT $TUCHANKA_ALAR
 EXAMPLE = read_example("pair").replace("192.168.88.", "192.168.89.")
 """The example, in the subnet of the addresses in ``tests.real.lab``. Appended keys belong to the instance."""
 RECOMMENDED = ARCHIVE + NOTIFY + EXAMPLE
-"""The example with the archive and the notifications that docs/how-to/deploy.md adds."""
+"""The example with the archive and the notifications that docs/deploy.md adds."""
 
 PATRONI = add_keys(
     RECOMMENDED, cluster=f'stack = "patroni"\npatroni = {{ profile = "tight", watchdog = "automatic" }}\n{HEALING}'
