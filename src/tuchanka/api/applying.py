@@ -31,7 +31,8 @@ from tuchanka.manage.apply.changes import (
     read_unfinished_topologies,
 )
 from tuchanka.manage.apply.ordering.order import decide_steps
-from tuchanka.manage.apply.planning.model import Difference
+from tuchanka.manage.apply.planning.membership import map_instances
+from tuchanka.manage.apply.planning.model import Difference, Plan
 from tuchanka.manage.apply.rehearsal import rehearse_work
 from tuchanka.manage.apply.replication_mode import verify_replication
 from tuchanka.manage.apply.rotation import check_rotation
@@ -39,6 +40,7 @@ from tuchanka.manage.apply.steps.base import Work
 from tuchanka.manage.apply.steps.machines import list_replica_steps
 from tuchanka.manage.apply.transition import make_transition
 from tuchanka.manage.apply.watchdogs import Survey, measure_server, plan_with_watchdogs
+from tuchanka.manage.databases.logins import verify_logins
 from tuchanka.manage.install.renewal import Renewable
 from tuchanka.manage.operations.outage import Gap
 from tuchanka.manage.operations.update import rank_gap
@@ -134,10 +136,20 @@ def apply_changes(
         if not options.dry_run and survey.plan.replicas and not outcome:
             with call.frontend.show_progress() as progress:
                 run(update_replicas(with_topology(deployment, survey.topology), survey.plan.replicas, progress))
+        if not options.dry_run:
+            _verify_declared_logins(call, deployment.at(survey.topology), outcome.plan if outcome else survey.plan)
     left = outcome.plan.differences if outcome else work.left
     return ApplyResult(
         Proposal(survey.topology, survey.plan, (*work.steps, *list_replica_steps(survey.plan))), left, outcome
     )
+
+
+def _verify_declared_logins(call: Call, deployment: Lab | Servers, plan: Plan) -> None:
+    """Log in as the declared roles of each instance with a primary in the plan; raise if a role can't work."""
+    for name, instance in map_instances(deployment.topology).items():
+        if instance.roles and name in plan.primaries:
+            with call.frontend.show_progress() as progress:
+                run(verify_logins(deployment, name, progress))
 
 
 def _recall_topology(call: Call, given: Topology, text: str, options: ApplyOptions) -> tuple[Topology, str]:

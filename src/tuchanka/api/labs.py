@@ -19,6 +19,7 @@ from tuchanka.api.opening import (
 )
 from tuchanka.api.operating import require_start_permit, run_with_consent
 from tuchanka.api.running import run
+from tuchanka.cluster.deployment.declarations import read_declarations
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress
@@ -27,6 +28,8 @@ from tuchanka.machines.doctor import require_host
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.paths import LabPaths
 from tuchanka.manage.apply.acting.replicas import update_replicas
+from tuchanka.manage.databases.establishing import establish_declarations
+from tuchanka.manage.databases.logins import verify_logins
 from tuchanka.manage.operations import up
 from tuchanka.manage.procedure.record import end_stopping_changes
 from tuchanka.topology.types import Cluster
@@ -48,9 +51,16 @@ def bring_up_clusters(call: Call, names: Sequence[str] | None) -> None:
 
 
 async def _create_with_replicas(lab: Lab, clusters: tuple[Cluster, ...], progress: Progress) -> None:
-    """Create and start the lab's clusters, close unfinished changes that a start ends, and update the replicas."""
+    """Create and start the lab's clusters, close unfinished changes that a start ends, and update the replicas.
+
+    The declared databases and roles are created only once; after that, only ``apply`` changes them.
+    """
     await up.create_and_start(lab, clusters, progress, heal=heal_injected)
     await end_stopping_changes(lab, [cluster.name for cluster in clusters])
+    for instance in (instance for cluster in clusters for instance in cluster.instances):
+        if instance.roles and not read_declarations(lab.path, instance.name).roles:
+            await establish_declarations(lab, instance.name, progress)
+            await verify_logins(lab, instance.name, progress)
     await update_replicas(lab, [replica.name for cluster in clusters for replica in cluster.replicas], progress)
 
 

@@ -10,6 +10,7 @@ from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.node.postgres.replicator import verifying
 from tuchanka.node.slots.timeouts import DEFAULT_MS
 from tuchanka.postgres import log_files, tls
+from tuchanka.postgres.database_rules import render_database_rules
 from tuchanka.postgres.hba import split_local_rules
 from tuchanka.postgres.logical_slots import TIMEOUT_OVERRIDES, derive_sync_settings
 from tuchanka.postgres.privileged_logins import list_node_roles, render_machine_rules, render_refusals
@@ -118,6 +119,7 @@ def instance_files(
             others=[member for member in members if member.name != node],
             services=registry.hba(topology, cluster, instance, node),
             rules=instance.hba,
+            database_rules=[*render_database_rules(topology, instance)],
             subnets=list_trusted_subnets(topology),
             networks=networks,
             inherited=hba,

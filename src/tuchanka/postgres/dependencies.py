@@ -168,6 +168,8 @@ def refuse_lacking(node: str, lacking: Iterable[Dependency]) -> None:
 async def check_named_extensions(machine: Runner, instance: Instance) -> None:
     """Refuse a machine that lacks an extension or a preloaded library that the topology names."""
     wanted = [Dependency("extension", name, instance.name) for name in instance.extensions]
+    for database in instance.databases:
+        wanted += (Dependency("extension", name, database.name) for name in database.extensions)
     for parameter in (PRELOADED, "session_preload_libraries", "local_preload_libraries"):
         for name in split_list(instance.settings.get(parameter, "")):
             is_plugin = parameter.startswith("local") and "/" not in name

@@ -5,6 +5,7 @@ from ipaddress import IPv4Address, IPv4Network
 
 from tuchanka.node.proxy.names import CHECK_ROLE, LOOKUP_ROLE
 from tuchanka.postgres import tls
+from tuchanka.postgres.database_rules import render_database_rules
 from tuchanka.postgres.hba import parse_rule
 from tuchanka.postgres.privileged_logins import render_refusals
 from tuchanka.postgres.proxy_rules import PHYSICAL, PLAIN, TLS, Clients, ProxyRules, derive_rules
@@ -28,6 +29,7 @@ def list_client_rules(topology: Topology, instance: Instance) -> tuple[str, ...]
         *instance.hba,
         *(instance.inherited.hba if instance.inherited else ()),
         *render_refusals(instance),
+        *render_database_rules(topology, instance),
         *(f"host all all {network} scram-sha-256" for network in networks),
     )
 

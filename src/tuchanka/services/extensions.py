@@ -66,13 +66,16 @@ class Jobs(Service):
         return any(CRON in instance.extensions for cluster in topology.clusters for instance in cluster.instances)
 
     def sql(self, instance: Instance, secrets: Mapping[str, str]) -> tuple[Sql, ...]:
-        """Return the statements that make the jobs, and their databases where they are missing."""
+        """Return the statements that make the jobs, and their databases where they are missing.
+
+        The jobs in a declared database are scheduled when that database is created, by ``manage.databases``.
+        """
         if CRON not in instance.extensions:
             return ()
-        databases = "".join(
-            unless_there("database", name) for name in sorted({job.database for job in instance.jobs})
-        )
-        return (Sql("postgres", databases + "".join(map(scheduled, (PURGE, *instance.jobs)))),)
+        declared = {database.name for database in instance.databases}
+        jobs = [job for job in instance.jobs if job.database not in declared]
+        databases = "".join(unless_there("database", name) for name in sorted({job.database for job in jobs}))
+        return (Sql("postgres", databases + "".join(map(scheduled, (PURGE, *jobs)))),)
 
 
 def created(instance: Instance) -> tuple[Sql, ...]:

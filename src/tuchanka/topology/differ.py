@@ -11,7 +11,7 @@ from tuchanka.topology.key import ChangeKind, Key, key_of
 from tuchanka.topology.types import Topology
 
 # Tables of the file that are keyed by a name. Every other list keeps its numbers.
-BY_NAME = ("sites", "services", "clusters", "nodes", "instances", "receivers", "replicas")
+BY_NAME = ("sites", "services", "clusters", "nodes", "instances", "receivers", "replicas", "databases", "roles")
 # These fields come from the file's name or from the state folder, or say nothing about the machines.
 LEFT_OUT = (
     "source",

@@ -6,6 +6,7 @@ from ipaddress import IPv4Address
 from typing import Annotated, Literal
 
 from tuchanka.base.instance_paths import InstancePaths, for_version
+from tuchanka.topology.databases import Database, Role
 from tuchanka.topology.failover import Synchronous
 from tuchanka.topology.found import FoundInstance
 from tuchanka.topology.key import Key
@@ -41,6 +42,7 @@ class Instance:
     ``failback``: whether the primary goes back to ``home`` by itself, or waits for a switchover. ``settings`` are the
     last lines of postgresql.conf; ``accept`` names those that are meant although they give up a guarantee.
     ``archive``: whether it is archived, where the topology has an archive. ``jobs`` are those of pg_cron.
+    ``roles`` include the owners, writers and readers of the ``databases``; both are sorted by name.
     """
 
     name: str
@@ -250,6 +252,19 @@ class Instance:
         ),
     ] = False
     requires: Annotated[Requirements | None, Key("what each node must have installed", all_keys="in place")] = None
+    databases: Annotated[
+        tuple[Database, ...],
+        Key("the applications' databases; none is ever dropped", names="SqlName", default={}, all_keys="in place"),
+    ] = ()
+    roles: Annotated[
+        tuple[Role, ...],
+        Key(
+            "the applications' roles; a role that a database names needs no table",
+            names="SqlName",
+            default={},
+            all_keys="in place",
+        ),
+    ] = ()
     inherited: Inheritance | None = None
     role_prefix: str = ""
 

@@ -7,6 +7,7 @@ from functools import lru_cache
 from importlib import resources
 from pathlib import Path
 from typing import Any, get_args, get_origin
+from urllib.parse import quote
 
 from pydantic import ValidationError
 
@@ -14,6 +15,7 @@ from tuchanka.base.errors import InputError, Problem, TopologyError
 from tuchanka.base.files import printable, read_text
 from tuchanka.base.limits import parse_toml
 from tuchanka.topology.archive_places import FILE_KEYS, check_archive, resolve_place
+from tuchanka.topology.databases import Database, Role
 from tuchanka.topology.defaults import ClusterDefaults, derive_backup_intervals
 from tuchanka.topology.explain import EXAMPLE, dotted, problems, shown
 from tuchanka.topology.failover import (
@@ -76,7 +78,7 @@ NOT_ADOPTED: Words = dict.fromkeys(
     ("data_directory", "wal_directory"),
     ("is not valid for an adopted cluster", "remove the key, and set the data directory in found.data"),
 ) | dict.fromkeys(
-    ("data_from", "proxy", "role_check", "requires", "replicas", "client_address"),
+    ("data_from", "proxy", "role_check", "requires", "replicas", "client_address", "databases", "roles"),
     ("needs the table [network]", "add it, with the subnet of the nodes and the VIP"),
 )
 LARGEST_LAB_DISK = 2**40
@@ -441,6 +443,7 @@ def _cluster(name: str, cluster: Table, model: Table, folder: Path) -> Cluster:
                 has_explicit_pool_size="pool_size" in instance.proxy.model_fields_set,
                 **_files(folder, {key: getattr(instance.proxy, key) for key in TLS_FILE_KEYS}),
             ),
+            **_build_declarations(instance, folder),
             requires=instance.requires and _build(instance.requires, files=_files(folder, instance.requires.files)),
         )
         for instance_name, instance in cluster.instances.items()
@@ -462,6 +465,17 @@ def _cluster(name: str, cluster: Table, model: Table, folder: Path) -> Cluster:
         reset_factor=UNMEASURED_FACTOR if is_deployed_to_servers else model.limits.watchdog_factor,
     )
     return built
+
+
+def _build_declarations(instance: Table, folder: Path) -> dict[str, tuple[Database, ...] | tuple[Role, ...]]:
+    """Return an instance's ``databases``, and its ``roles`` with all that those name; files are below ``folder``."""
+    databases = tuple(_build(table, name=name) for name, table in sorted(instance.databases.items()))
+    named = dict.fromkeys((role for database in databases for role in database.logins), model_of(Role)())
+    roles = []
+    for name, table in sorted((named | instance.roles).items()):
+        file = table.password_file or f"./{quote(name, safe='')}.password"
+        roles.append(_build(table, name=name, password_file=_file(folder, file)))
+    return {"databases": databases, "roles": tuple(roles)}
 
 
 def _file(folder: Path, name: str | None) -> str | None:

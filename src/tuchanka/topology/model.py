@@ -8,7 +8,19 @@ from typing import TYPE_CHECKING, Any, ClassVar, get_args, get_origin
 
 from pydantic import BaseModel, ConfigDict, Field, create_model
 
-from tuchanka.topology import failover, found, machines, monitoring, network, requirements, services, types, values
+from tuchanka.topology import (
+    database_values,
+    databases,
+    failover,
+    found,
+    machines,
+    monitoring,
+    network,
+    requirements,
+    services,
+    types,
+    values,
+)
 from tuchanka.topology.instance import Instance, Vip
 from tuchanka.topology.key import Key, default_of, key_of
 from tuchanka.topology.replicas import Replica
@@ -24,6 +36,8 @@ TABLES: Mapping[type, str] = {
     failover.Synchronous: "``synchronous``.",
     services.Job: "``[[clusters.CLUSTER.instances.INSTANCE.jobs]]``.",
     requirements.Requirements: "``requires``.",
+    databases.Database: "``[clusters.CLUSTER.instances.INSTANCE.databases.NAME]``.",
+    databases.Role: "``[clusters.CLUSTER.instances.INSTANCE.roles.NAME]``.",
     Instance: "``[clusters.CLUSTER.instances.INSTANCE]``.",
     failover.FencingDevice: "``[clusters.CLUSTER.fencing.devices.NODE]``.",
     failover.Fencing: "``[clusters.CLUSTER.fencing]``.",
@@ -49,6 +63,8 @@ TABLES: Mapping[type, str] = {
     types.Topology: "The whole file.",
 }
 """What editors show of each table."""
+VALUES: Mapping[str, Any] = vars(values) | vars(database_values)
+"""The types that a ``Key`` can name."""
 IN_THE_SCHEMA: Mapping[type, str] = {machines.Limits: "Machine", services.Realm: "Kerberos"}
 """Where the schema has another name for a table than its class."""
 
@@ -187,10 +203,10 @@ def _type_in_file(kind: Any, value: str, names: str = "") -> Any:
         return GenericAlias(list, _type_in_file(inside[0], value))
     if origin in (tuple, Mapping):
         element = _type_in_file(inside[0 if origin is tuple else 1], value)
-        return GenericAlias(dict, (getattr(values, names) if names else str, element))
+        return GenericAlias(dict, (VALUES[names] if names else str, element))
     if kind in TABLES:
         return model_of(kind)
-    return getattr(values, value) if value else kind
+    return VALUES[value] if value else kind
 
 
 TopologyInput = model_of(types.Topology)

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import IO
 
 from tuchanka.base.errors import DeploymentBusy, DeploymentError, InputError
+from tuchanka.cluster.deployment.declarations import DECLARATIONS
 from tuchanka.cluster.state_store.marker import MARKER, Marker
 from tuchanka.cluster.state_store.record import FORMAT, Record, TextRecord, list_records, make_damage_error
 from tuchanka.machines.providers import registry
@@ -302,8 +303,9 @@ def keep_image(folder: StateFolder) -> None:
 def recall_topology(folder: StateFolder, snapshot: str, remaining: Iterable[str]) -> bool:
     """After a rollback, make the snapshot's topology the applied one, and return whether it differs.
 
-    The topologies of all snapshots but the ``remaining`` ones are deleted.
+    The topologies of all snapshots but the ``remaining`` ones are deleted, and so is the record of the databases.
     """
+    DECLARATIONS.delete(folder.path)
     needed = {_locate_snapshot_topology(name).name for name in remaining}
     for name in {*list_records(folder.path, "topologies/*.toml")} - needed:
         TextRecord(name).delete(folder.path)

@@ -43,7 +43,7 @@ def make_settings(topology: Topology, node: str) -> MonitorSettings:
     cluster, metrics = topology.cluster_of(node), topology.metrics
     devices = tuple(replace(device, parameters={}, password_file=None) for device in cluster.fencing.devices)
     instances = tuple(
-        replace(instance, settings={}, hba=(), jobs=(), inherited=None, requires=None)
+        replace(instance, settings={}, hba=(), jobs=(), inherited=None, requires=None, databases=(), roles=())
         for instance in cluster.instances
     )
     # A measured watchdog changes the factor without a change of the topology.
@@ -58,7 +58,10 @@ def make_settings(topology: Topology, node: str) -> MonitorSettings:
 
 def write_settings(settings: MonitorSettings) -> str:
     """Return a monitor's settings as JSON text, with addresses as strings; no file is written."""
-    return json.dumps(asdict(settings), default=str, indent=1) + "\n"
+    members = asdict(settings)
+    for instance in members["cluster"]["instances"]:
+        del instance["databases"], instance["roles"]
+    return json.dumps(members, default=str, indent=1) + "\n"
 
 
 def read_settings(text: str) -> MonitorSettings:

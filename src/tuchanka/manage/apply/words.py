@@ -29,6 +29,7 @@ ORIGINS: Mapping[Origin, str] = {
     "unknown": "changed by hand, or by an earlier version",
     "required": "is missing, or not as the topology requires",
     "lost": "lost",
+    "removed": "is no longer in the topology",
     "adopted": "differs from the topology",
 }
 CONSEQUENCES: Mapping[Consequence, str] = {

@@ -20,6 +20,8 @@ from tuchanka.machines.logbook import hide
 from tuchanka.manage.install.inventory import list_required_files
 from tuchanka.manage.install.ownership import resolve_links
 from tuchanka.services.monitor import list_secret_files
+from tuchanka.topology.explain import dotted
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Topology
 
 KEYTAB_BEGINS = b"\x05\x02"
@@ -211,6 +213,11 @@ def _list_proxy_files(topology: Topology) -> Iterator[tuple[str, str, Callable[[
                 yield f"clusters.{cluster.name}.instances.{instance.name}.proxy.{key}", path, readers[key]
 
 
+def list_role_files(instance: Instance) -> dict[str, str]:
+    """Return role → password file, for the declared roles whose files this user can read; the others need none."""
+    return {role.name: role.password_file for role in instance.roles if os.access(role.password_file, os.R_OK)}
+
+
 def named_files(topology: Topology) -> Iterator[tuple[str, str, Callable[[Path], object]]]:
     """Yield every file that the topology names: its key, its path, and what reads it."""
     accounts, archive = topology.accounts, topology.archive
@@ -225,6 +232,16 @@ def named_files(topology: Topology) -> Iterator[tuple[str, str, Callable[[Path],
         for instance in cluster.instances
         if instance.requires
         for path in instance.requires.files.values()
+    )
+    files += (
+        (
+            dotted(("clusters", cluster.name, "instances", instance.name, "roles", role, "password_file")),
+            path,
+            password_in,
+        )
+        for cluster in topology.clusters
+        for instance in cluster.instances
+        for role, path in list_role_files(instance).items()
     )
     files += _list_proxy_files(topology)
     if accounts.directory:

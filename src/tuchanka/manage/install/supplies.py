@@ -49,6 +49,7 @@ charset=$(awk -v name="$1" '$1 == name { print $2 }' /usr/share/i18n/SUPPORTED |
 umask 022; localedef --no-archive -i "$1" -f "${charset:-${2:-UTF-8}}" "$3"
 sync --file-system /usr/lib/locale
 """
+BUILT_IN_LOCALES = ("C", "POSIX", "C.UTF-8", "C.utf8")
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +68,9 @@ def list_required(topology: Topology, node: str) -> Supplies:
     for instance in instances_on(topology, node):
         version, known = instance.postgresql, system_of(topology).packages.extensions(instance.postgresql)
         packages += (known[name] for name in instance.extensions if name in known)
+        for database in instance.databases:
+            if database.locale and database.locale not in BUILT_IN_LOCALES:
+                locales.append(database.locale)
         if required := instance.requires:
             packages += (name.format(version=version) for name in required.packages)
             locales += required.locales

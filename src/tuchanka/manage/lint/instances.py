@@ -10,7 +10,7 @@ from tuchanka.postgres.effective import GUARDED, boolean, guarded, weaknesses
 from tuchanka.postgres.known import locales, objection, parameters
 from tuchanka.postgres.tls import offers_tls
 from tuchanka.services import registry
-from tuchanka.topology.explain import shown, suggest_table
+from tuchanka.topology.explain import dotted, shown, suggest_table
 from tuchanka.topology.inheritance import PRELOADED, list_preloaded, split_list
 from tuchanka.topology.instance import SYNC_SINCE, Instance
 from tuchanka.topology.model import TopologyInput
@@ -64,6 +64,9 @@ def settings_keep_guarantees(topology: Topology) -> Iterator[Problem]:
         for instance in cluster.instances:
             key = instance_key(cluster, instance)
             yield from _weaknesses(key, instance)
+            for role in instance.roles:
+                table = f"{key}.{dotted(('roles', role.name))}"
+                yield from _weaknesses(table, replace(instance, settings=role.settings))
             if not topology.adopted:  # there they run
                 yield from _values(topology, key, instance)
             yield from _accepted(key, instance)
@@ -101,7 +104,7 @@ def _weaknesses(key: str, instance: Instance) -> Iterator[Problem]:
         remove = (
             "remove it"
             if name in GUARDED
-            else "remove the setting, because the topology can't hold settings of a role or database"
+            else "remove the setting, because a role's settings belong in its table under roles"
         )
         if not weakness.guarantees:
             if name not in instance.accept:
@@ -170,6 +173,8 @@ def _check_requirements(key: str, instance: Instance) -> Iterator[Problem]:
 def _accepted(key: str, instance: Instance) -> Iterator[Problem]:
     """Report the entries of ``accept`` (settings that are weak on purpose) that are unknown, repeated or needless."""
     weak = {weakness.parameter for weakness in weaknesses(instance)}
+    for role in instance.roles:
+        weak.update(weakness.parameter for weakness in weaknesses(replace(instance, settings=role.settings)))
     if instance.synchronous:
         weak.add("synchronous_commit")  # a role or a database may have it, which the topology does not show
     known = parameters(instance.paths.version)

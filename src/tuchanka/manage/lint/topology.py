@@ -15,6 +15,7 @@ from tuchanka.manage.lint.clusters import (
     witness_stands_apart,
     zabbix_can_read_clusters,
 )
+from tuchanka.manage.lint.databases import check_databases
 from tuchanka.manage.lint.endpoints import proxies_fit, subnets_fit
 from tuchanka.manage.lint.instances import (
     archive_is_of_use,
@@ -58,6 +59,7 @@ CHECKS: tuple[Callable[[Topology], Iterator[Problem]], ...] = (
     services_leave_guarantees_alone,
     machines_run_something,
     schedules_are_known,
+    check_databases,
     archive_is_of_use,
     zabbix_can_read_clusters,
     check_monitoring,

@@ -41,7 +41,11 @@ def _without_keys(cluster: Cluster) -> Cluster:
 def write_monitored(found: Monitored) -> str:
     """Return the file's text."""
     unused = {"nodes": {"__all__": {"client_address"}}}
-    omitted = {number: unused for number, cluster in enumerate(found.clusters) if not has_two_networks(cluster)}
+    declarations = {"instances": {"__all__": {"databases", "roles"}}}
+    omitted = {
+        number: declarations if has_two_networks(cluster) else declarations | unused
+        for number, cluster in enumerate(found.clusters)
+    }
     return TypeAdapter(Monitored).dump_json(found, indent=2, exclude={"clusters": omitted}).decode() + "\n"
 
 

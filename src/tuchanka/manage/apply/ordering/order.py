@@ -22,6 +22,7 @@ from tuchanka.manage.apply.steps import replacement as replacing
 from tuchanka.manage.apply.steps.base import Step, Work
 from tuchanka.manage.apply.steps.configuration import ChangeFiles
 from tuchanka.manage.apply.steps.credentials import AddAuthority, RenewCertificates, RenewPasswords, ReplaceKeys
+from tuchanka.manage.apply.steps.databases import ChangeDatabases
 from tuchanka.manage.apply.steps.machines import InstallMachines, RetireMachine
 from tuchanka.manage.apply.steps.members import CreateCluster
 from tuchanka.manage.apply.steps.servers import ConfigureServer
@@ -86,6 +87,7 @@ def order_steps(change: TopologyChange, files: Files) -> Iterator[Step]:
     yield from map(CreateCluster, change.plan.new)
     yield from _plan_new_domain(change)
     yield from _plan_removed_witness(change)
+    yield from _plan_databases(change)
 
 
 def order_replacement(change: TopologyChange, replacement: Replacement) -> Iterator[Step]:
@@ -278,6 +280,18 @@ def _plan_other_machines(change: TopologyChange, but: Collection[str]) -> Iterat
             yield from plan_write(machine, impacts)
             for path in (path for path in paths if impacts[path].instance and path.endswith("/pg_hba.conf")):
                 yield ConfigureServer(machine, impacts[path].instance, (path,), ())  # it names every cluster's nodes
+
+
+def _plan_databases(change: TopologyChange) -> Iterator[Step]:
+    """Yield a step for each instance whose declared databases or roles are to be changed."""
+    for cluster in change.desired.clusters:
+        for instance in cluster.instances:
+            differences = [
+                taken for taken in change.taken if (taken.kind, taken.where) == ("database", instance.name)
+            ]
+            if differences:
+                taken_over = dict.fromkeys(difference.subject for difference in differences if difference.by_hand)
+                yield ChangeDatabases(cluster.name, instance.name, tuple(taken_over))
 
 
 def _plan_new_domain(change: TopologyChange) -> Iterator[Step]:

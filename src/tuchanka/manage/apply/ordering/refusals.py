@@ -39,7 +39,7 @@ def refuse_unsupported_change(change: TopologyChange, *, prune: bool) -> None:
 
 
 def _refuse_removals(change: TopologyChange) -> None:
-    """Refuse to remove the settings that an instance has inherited, or an address that clients may use."""
+    """Refuse to remove the settings that an instance has inherited, an address of clients, or a role's access."""
     source, desired_instances = change.desired.source, map_instances(change.desired)
     old_instances = map_instances(change.applied)
     for name, instance in desired_instances.items():
@@ -50,6 +50,12 @@ def _refuse_removals(change: TopologyChange) -> None:
     if endpoints := [*_list_removed_endpoints(change.applied, change.desired, change.plan.new)]:
         what = f"clients may still use {' and '.join(endpoints)}"
         raise DeploymentError(what, where=source, hint="pass --prune to confirm the removal", code="needs-prune")
+    for difference in change.plan.differences:
+        if difference.origin == "removed":
+            what = f"the topology takes access away ({difference.subject}: {difference.lines[0]})"
+            raise DeploymentError(
+                what, where=difference.where, hint="pass --prune to confirm that", code="needs-prune"
+            )
 
 
 def _refuse_lockouts(plan: Plan) -> None:

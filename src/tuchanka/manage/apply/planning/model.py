@@ -14,9 +14,19 @@ from tuchanka.topology.single_server import Inheritance
 from tuchanka.topology.types import Cluster
 
 TAKE_OVER = "review the plan, add the changes that you want to keep to the topology, and pass --take-over"
-Kind = Literal["file", "secret", "programs", "setting", "shared", "requirement", "data", "trust"]
+Kind = Literal["file", "secret", "programs", "setting", "shared", "requirement", "data", "trust", "database"]
 Origin = Literal[
-    "topology", "version", "pending", "first aid", "hand", "given", "unknown", "adopted", "required", "lost"
+    "topology",
+    "version",
+    "pending",
+    "first aid",
+    "hand",
+    "given",
+    "unknown",
+    "adopted",
+    "required",
+    "lost",
+    "removed",
 ]
 """Why something isn't as wanted.
 
@@ -24,12 +34,15 @@ Origin = Literal[
 something else. ``given``: a secret was changed by hand, or in the file that the topology names for it.
 ``unknown``: by hand, or by a version that kept no record. ``adopted``: there is no record of what was
 applied last. ``required``: an instance's ``requires`` names it. ``lost``: it was there once.
+``removed``: the topology no longer declares this database, role or membership.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class Difference:
     """A deviation from the topology. ``where`` is a machine, or a cluster for its shared configuration.
+
+    The kind ``database`` is about a declared database or role, and its ``where`` is an instance.
 
     ``subject`` is a path, a parameter or a key; ``lines`` say what differs, without secrets. ``instance``: it is
     about this one's servers. ``asked``: the topology says something else of it than when it was last applied.
@@ -167,6 +180,8 @@ def is_taken(difference: Difference, *, take_over: bool) -> bool:
     It corrects what belongs to a PostgreSQL instance, what the topology changes (``asked``), what another version of
     tuchanka wrote (``outdated``), and secrets from the user's files (``given``).
     """
+    if difference.kind == "database":
+        return take_over if difference.by_hand else difference.origin in {"topology", "removed"}
     is_ours = difference.instance or difference.asked or difference.outdated or difference.origin == "given"
     return bool(is_ours) and (take_over or not difference.by_hand)
 

@@ -6,7 +6,7 @@ from functools import partial
 
 from tuchanka.base.errors import DeadlineExceeded, MachineError, Problem
 from tuchanka.base.files import File
-from tuchanka.base.waiting import together
+from tuchanka.base.waiting import both, together
 from tuchanka.cluster.contract.blueprint import with_topology
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.stack import stack_of
@@ -24,6 +24,7 @@ from tuchanka.manage.apply.planning.compare import (
     compare_settings,
     compare_shared_keys,
 )
+from tuchanka.manage.apply.planning.databases import add_databases, compare_databases
 from tuchanka.manage.apply.planning.lacks import find_lacks
 from tuchanka.manage.apply.planning.membership import list_cluster_versions, narrow_to_stable_part
 from tuchanka.manage.apply.planning.migrating import find_migrations, warn_of_older_nodes
@@ -69,10 +70,25 @@ async def plan_deployment(deployment: Lab | Servers, topology: Topology) -> Plan
         stamps={name: state.stamp for name, state in observed.items()},
         unfinished={name: paths for name, paths in changes.read_pending(deployment.path).items() if name in observed},
     )
+    return add_databases(
+        *await both(
+            _complete_plan(deployment, topology, earlier, observed, plan), compare_databases(desired, earlier, plan)
+        )
+    )
+
+
+async def _complete_plan(
+    deployment: Lab | Servers,
+    topology: Topology,
+    earlier: Sequence[Topology],
+    observed: Mapping[str, Observed],
+    plan: Plan,
+) -> Plan:
+    """Return the plan with what takes further questions to the machines: obstacles, migrations and requirements."""
     plan = await _add_obstacles(deployment, topology, earlier, observed, plan)
     plan = _add_reverts(deployment, topology, plan)
     plan = await _add_migrations(deployment, observed, plan)
-    plan = await _add_lacks(desired, earlier, observed, plan)
+    plan = await _add_lacks(with_topology(deployment, topology), earlier, observed, plan)
     return await _add_lone_pairs(deployment, plan, is_replacing_node=bool(find_replacement(topology, earlier)))
 
 

@@ -7,6 +7,7 @@ from typing import override
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.stack import find_primary_node, stack_of
+from tuchanka.cluster.deployment.declarations import Declarations, record_declarations
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.acting import copies, machines
 from tuchanka.manage.apply.acting.files import write_files
@@ -79,6 +80,7 @@ class CreateInstance(ClusterStep):
         if changes.read_note(deployment.path, "instance", instance.name) == changes.MADE:
             return
         with context.progress.step("create", instance.name):
+            record_declarations(deployment.path, instance.name, Declarations())  # of a removed namesake
             await copies.clear_directories(deployment, instance, context.change_number)
             await configuration_of(cluster).members.make_instance(deployment, instance)
             await together(*(machines.sync_disks(deployment.machine(node), [instance]) for node in instance.nodes))

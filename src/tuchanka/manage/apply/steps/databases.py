@@ -1,0 +1,31 @@
+"""The step that changes an instance's declared databases and roles."""
+
+from dataclasses import dataclass
+from typing import override
+
+from tuchanka.manage.apply.planning.databases import list_begun_versions
+from tuchanka.manage.apply.steps.base import ClusterStep, Context
+from tuchanka.manage.databases.establishing import establish_declarations
+
+
+@dataclass(frozen=True)
+class ChangeDatabases(ClusterStep):
+    """Makes the databases and roles of an ``instance`` as declared; it reverts manual changes of ``taken_over``."""
+
+    instance: str
+    taken_over: tuple[str, ...]
+    summary = "change the databases and roles of {step.instance}"
+    needs_healthy_cluster = is_measured = False  # it needs only a primary, and interrupts no client
+
+    @override
+    def uses_extensions_of(self, instance: str) -> bool:
+        """Say whether this instance's extensions must be checked first: only if the step may create them there."""
+        return instance == self.instance
+
+    @override
+    async def take(self, context: Context) -> None:
+        """Compare the current primary with the declarations again, and make the changes there."""
+        begun = list_begun_versions(self.instance, context.transition.topologies)
+        await establish_declarations(
+            context.deployment, self.instance, context.progress, taken_over=self.taken_over, begun=begun
+        )

@@ -1,0 +1,1 @@
+"""The applications' databases and roles: ``catalog`` reads, ``comparison`` decides, ``establishing`` acts."""
