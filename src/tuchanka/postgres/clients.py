@@ -1,4 +1,4 @@
-"""How clients connect: the same place in the words of each driver, without any password. Pure."""
+"""How clients connect: the same place in the words of each driver. Pure."""
 
 import shlex
 from collections.abc import Mapping
@@ -32,6 +32,7 @@ class Place:
     attributes: str = "any"
     tls: Mapping[str, str] = field(default_factory=dict)
     """``sslmode`` and ``sslrootcert``, which libpq, asyncpg and pgjdbc all know."""
+    password: str = field(default="", repr=False)
 
     @property
     def _servers(self) -> str:
@@ -47,6 +48,7 @@ class Place:
         """The connection URI for any driver; it lacks timeouts, as a driver's unknown options make a login fail."""
         role, database = quote(self.role, safe=""), quote(self.database, safe="")
         options = urlencode({**self._choice, **self.tls}, safe="/", quote_via=quote)
+        role += self.password and f":{quote(self.password, safe='')}"
         return f"postgresql://{role}{role and '@'}{self._servers}/{database}{options and '?'}{options}"
 
     @property
@@ -58,14 +60,15 @@ class Place:
     def jdbc(self) -> str:
         """The JDBC URL for pgjdbc, with the wanted server role, TLS, and timeouts that detect a dead server."""
         choice = {"targetServerType": JDBC_SERVER_TYPES[self.attributes]} if self._choice else {}
-        options = urlencode({**({"user": self.role} if self.role else {}), **choice, **self.tls, **JDBC_PATIENCE})
+        login = {name: value for name, value in (("user", self.role), ("password", self.password)) if value}
+        options = urlencode({**login, **choice, **self.tls, **JDBC_PATIENCE})
         return f"jdbc:postgresql://{self._servers}/{quote(self.database, safe='')}?{options}"
 
     @property
     def pgpass(self) -> str:
-        """A line of ``~/.pgpass`` for each host, with the placeholder PASSWORD."""
-        names = (name.replace("\\", r"\\").replace(":", r"\:") for name in (self.database, self.role or "USER"))
-        rest = ":".join((str(self.port), *names, "PASSWORD"))
+        """A line of ``~/.pgpass`` for each host; an unknown password is the placeholder PASSWORD."""
+        fields = (str(self.port), self.database, self.role or "USER", self.password or "PASSWORD")
+        rest = ":".join(text.replace("\\", r"\\").replace(":", r"\:") for text in fields)
         return "\n".join(f"{host}:{rest}" for host in self.host.split(","))
 
     @property
@@ -73,6 +76,7 @@ class Place:
         """The environment variables (PGHOST and so on) with which libpq connects here."""
         variables = {"PGHOST": self.host, "PGPORT": str(self.port), "PGDATABASE": self.database}
         variables |= {"PGUSER": self.role} if self.role else {}
+        variables |= {"PGPASSWORD": self.password} if self.password else {}
         variables |= {"PGTARGETSESSIONATTRS": self.attributes} if self._choice else {}
         variables |= {f"PG{name.upper()}": value for name, value in self.tls.items()}
         return variables | ({"PGCONNECT_TIMEOUT": str(PATIENCE["connect_timeout"])} if "," in self.host else {})

@@ -106,3 +106,27 @@ def test_an_older_deployment_keeps_its_addresses(
     assert main(["--topology", str(file), "uri", "shop", "--json", *words]) == 0
     options = conninfo_to_dict(json.loads(capsys.readouterr().out)["libpq"])
     assert (options["host"], options.get("sslmode")) == (host, sslmode)
+
+
+@pytest.mark.parametrize(
+    ("declared", "options", "login"),
+    [
+        (["orders"], [], {"user": "orders app", "dbname": "orders", "password": "p@:/'\\ é%"}),
+        (["orders", "chat"], [], {"dbname": "postgres"}),
+        (["orders", "chat"], ["--database=chat"], {"user": "chat app", "dbname": "chat"}),
+        (["orders", "chat"], ["--user=chat app"], {"user": "chat app", "dbname": "chat"}),
+        (["orders"], ["--user=other"], {"user": "other", "dbname": "postgres"}),
+    ],
+)
+def test_a_declared_database_brings_its_owner_and_the_password_in_its_file(
+    capsys: pytest.CaptureFixture[str], tmp_path: Path, declared: list[str], options: list[str], login: dict
+):
+    tables = (f'databases.{name}.owner = "{name} app"\n' for name in declared)
+    (tmp_path / "t.toml").write_text((ROOT / "examples/pair.toml").read_text() + "".join(tables))
+    (tmp_path / "orders%20app.password").write_text("p@:/'\\ é%\n")
+    assert main(["--topology", str(tmp_path / "t.toml"), "uri", "krogan2", "--json", *options]) == 0
+    forms = json.loads(capsys.readouterr().out)
+    parsed = conninfo_to_dict(forms["libpq"])
+    assert {key: parsed[key] for key in parsed.keys() & {"user", "dbname", "password"}} == login
+    assert forms["environment"].get("PGPASSWORD") == login.get("password")
+    assert forms["pgpass"].endswith(r":p@\:/'\\ é%" if "password" in login else ":PASSWORD")

@@ -19,6 +19,7 @@ from tuchanka.cluster.deployment.recorded import with_recorded_factors
 from tuchanka.cluster.deployment.servers import folder_of
 from tuchanka.manage.client_timeout import describe_client_timeout, find_client_timeout
 from tuchanka.manage.client_tls import choose_tls, find_role_problem, list_hosts
+from tuchanka.manage.databases.connecting import complete_login, find_password
 from tuchanka.node.postgres.psql import AS_POSTGRES
 from tuchanka.postgres.clients import Place
 from tuchanka.services.base import LAB_CA
@@ -40,8 +41,12 @@ TLS_ADVICE = {
 def uri(
     context: typer.Context,
     instance: Instance,
-    user: Annotated[str, typer.Option(help="The role to connect as.", show_default="none")] = "",
-    database: Annotated[str, typer.Option(help="The database to connect to.")] = "postgres",
+    user: Annotated[
+        str, typer.Option(help="The role to connect as.", show_default="a declared database's owner")
+    ] = "",
+    database: Annotated[
+        str, typer.Option(help="The database to connect to.", show_default="the only declared one, or postgres")
+    ] = "",
     read: Annotated[bool, typer.Option("--read", help="Connect to a standby.")] = False,
     unpooled: Annotated[
         bool, typer.Option("--unpooled", help="Bypass PgBouncer, for dumps, migrations, LISTEN and CDC.")
@@ -56,8 +61,8 @@ def uri(
 ) -> None:
     """Show an instance's connection settings as a URI, and for JDBC, [bold]~/.pgpass[/] and the environment.
 
-    Passwords aren't included. The hosts are the instance's proxies, its VIP, or its nodes. For a synchronous
-    instance, standard error has the shortest safe client timeout.
+    A role that the topology declares gets its password, if you have its file. The hosts are the instance's proxies,
+    its VIP, or its nodes. For a synchronous instance, standard error has the shortest safe client timeout.
     """
     topology = with_recorded_factors(load_topology(call_of(context))[0])
     cluster = topology.cluster_with_instance(instance)
@@ -86,7 +91,10 @@ def uri(
             return {}
         return choose_tls(topology, chosen, reached, _find_authority(state))
 
-    place = Place(",".join(hosts), endpoint.port, database, user, attributes, tls(endpoint))
+    user, database = complete_login(chosen, user, database)
+    place = Place(
+        ",".join(hosts), endpoint.port, database, user, attributes, tls(endpoint), find_password(chosen, user)
+    )
     unpooled_uri = place.libpq if read else replace(place, port=bypass.port, tls=tls(bypass)).libpq
     timeout = find_client_timeout(topology, cluster) if chosen.synchronous and not read else None
     if settings(context).json:
