@@ -20,6 +20,7 @@ from tuchanka.topology.types import Cluster
 CAUGHT_UP_BYTES = 16 << 20
 # A busy primary writes more than that in a moment. The delay alone would not do: a cut link freezes it.
 BUSY_LAG_S, BUSY_LAG_BYTES = 2.0, 256 << 20
+"""A standby whose replay delay is at most this time may lag by so many bytes, and still counts as caught up."""
 SPECIFIC_ALARMS: Mapping[Code, str] = {"slot": "SlotFailing", "lost": "CommitsLost", "commits": "CommitsBlocked"}
 """The code of a copy's finding → the alarm that the finding explains besides ``NotReady``."""
 ABSENCE_ALARMS = ("Unread", "NoQuorum", "NoPrimary", "StandbyMissing")

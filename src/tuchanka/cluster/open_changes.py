@@ -1,4 +1,8 @@
-"""The changes that were begun and have not ended, as the state folder and each node record them. Pure."""
+"""The changes that were begun and have not ended, as the state folder and each node record them. Pure.
+
+A change is unfinished as soon as its command fails, or after ``LEASE_S`` without a sign of that command. A switchover
+and a forced start hold nothing, so only an interruption leaves them unfinished.
+"""
 
 import json
 import shlex

@@ -2,6 +2,9 @@
 
 sshd gives each command to the account's shell, which may be tcsh or fish. Its startup files, PAM and a
 ``ForceCommand`` may print text before and after the command, and may drop the exit status.
+
+A login may also have output from startup files, a strict umask, ``requiretty``, a low ``MaxSessions``, a locale other
+than English and a full /tmp.
 """
 
 import re

@@ -1,4 +1,7 @@
-"""Predicts how long a running server would need for its crash recovery. Pure."""
+"""Predicts how long a running server would need for its crash recovery. Pure.
+
+A burst can exceed ``max_wal_size``, and a standby can have twice that much WAL to replay.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -26,6 +26,7 @@ RUN = re.compile(r"1(?:0{0,7}1){0,31}")
 """Blocks that are read in one request: a short gap costs less than another request."""
 AS_DIGITS = bytes(ord("0") + (byte & 1) for byte in range(256))
 MEMORY_SHARE = 0.8
+"""Prewarming reads at most this share of the standby's available memory."""
 
 LIBC = ctypes.CDLL(None)
 LIBC.mmap.restype = ctypes.c_void_p

@@ -6,6 +6,7 @@ from tuchanka.base.files import File
 
 LATE_ADDRESS = "late-address.conf"
 WAIT_S = 900
+"""After a boot, a unit waits this long for the node's IP address."""
 DROP_IN = """\
 # A bond, a VLAN or DHCP may bring the address late, even after network-online.target.
 [Unit]

@@ -1,6 +1,9 @@
 """How late the watchdogs of servers reset them, and what the state folder records about that.
 
 A watchdog's *reset factor* is the time from its last keepalive to the reset, divided by its timeout.
+
+After a change of the driver, the kernel series, the board or the firmware, a node has the factor of an unmeasured
+watchdog, or its old factor if that is higher.
 """
 
 import hashlib

@@ -1,6 +1,12 @@
 """Opens, updates and closes a cluster's incidents. Every node keeps the record, and one node sends each message.
 
 All trouble with writes or redundancy is one incident, whose subject is ``SERVICE``. Each other alarm has its own.
+
+While the cluster is incomplete or a command runs, only alarms about data, backups, slots, certificates, settings, the
+witness and disabled fencing open their own incidents. While writes work, an alarm about a missing primary or quorum
+is a warning after 15 minutes, since it may only mean a late probe. Nodes that cannot reach each other both report,
+under the same incident. An incident's new message replaces its undelivered message, and the dead-man message is not
+retried.
 """
 
 import math

@@ -1,6 +1,8 @@
 """Finds the times in which an instance had no primary that clients could reach.
 
 Few events are recorded at the moment of their cause, so an outage's start and end each lie between two bounds.
+
+Outages less than 2 s apart are one. A proxy's clients do not wait for the VIP, so their outage ends without it.
 """
 
 import math

@@ -1,4 +1,8 @@
-"""What a node's monitor keeps for ``status``, which reads it when the node is too busy for fresh probes. Pure."""
+"""What a node's monitor keeps for ``status``, which reads it when the node is too busy for fresh probes. Pure.
+
+``status`` uses a stored report only while the monitor, which samples every second, has seen no change of a role, the
+replication or the VIP, and the node has recorded no event.
+"""
 
 import json
 import re

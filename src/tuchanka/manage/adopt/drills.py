@@ -1,4 +1,8 @@
-"""Gives an adopted instance the role and the database that the heartbeat of a drill writes to."""
+"""Gives an adopted instance the role and the database that the heartbeat of a drill writes to.
+
+A drill omits the checks that inspect the nodes afterwards, or that need PostgreSQL's log in the journal. It ends with
+a ``restore``, which takes a base backup for a killed primary of the agent pgsql.
+"""
 
 import shlex
 from functools import partial

@@ -1,4 +1,9 @@
-"""What the tables ``found`` of an adopted topology mean for ``check`` and ``timing``. Pure."""
+"""What the tables ``found`` of an adopted topology mean for ``check`` and ``timing``. Pure.
+
+While the primary is on a node of ``found.no_failover``, the cluster is not healthy. Files that show a paused Patroni
+or an unmanaged resource predict no failover. Pacemaker's files lack PostgreSQL's settings, so PAF's replication mode
+is not judged from them.
+"""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import replace

@@ -1,4 +1,8 @@
-"""Makes the databases of one server anew on another, and has them follow from then on."""
+"""Makes the databases of one server anew on another, and has them follow from then on.
+
+During a move, GRANT, REVOKE and CONCURRENTLY are rejected even on a temporary table, because PostgreSQL does not tell
+an event trigger their table in time.
+"""
 
 import asyncio
 import contextlib

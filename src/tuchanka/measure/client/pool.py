@@ -2,6 +2,8 @@
 
 ``Pool`` takes as many as there are beats under way. ``Connections`` is a guest's pool: it keeps within a limit, and
 gets through a login that takes longer than a beat may.
+
+All logins share one thread, so on an overloaded computer many logins with TLS can add over 0.5 s to an outage.
 """
 
 import asyncio

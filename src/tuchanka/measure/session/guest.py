@@ -2,6 +2,10 @@
 
 A row is a closed range of beats that were committed. Each beat inserts a range of one; old ones are folded together,
 so that the table stays small however long it is written to, and still says of each beat whether it is there.
+
+A role that cannot use the schema ``tuchanka_measure`` gets ``tuchanka_measure_NAME``. A table that a failover has
+lost is created again. At most eight commits are left blocked on a server, and their sessions are ended at the end,
+because they hold locks on the table.
 """
 
 import re

@@ -2,6 +2,9 @@
 
 A standby is ready if what its primary writes gets to it and is replayed, and nothing is known that would keep it from
 serving as a primary. What couldn't be seen is said, with the grant that shows it.
+
+If a managed service hides LSNs, the standby's snapshot shows whether the transaction has arrived. A standby with
+``hot_standby = off`` is judged by the primary's view of it. Under Patroni, only the topology reveals a pair.
 """
 
 from collections import Counter

@@ -20,6 +20,7 @@ from tuchanka.measure.client.target import Target
 from tuchanka.measure.transactions.work import MOST, Isolation, Lists, Step, Table, Wanted, begin
 
 SESSIONS = 8
+"""The concurrent sessions of each isolation level; two further sessions read from standbys."""
 ANSWER_S = 5.0
 AGAIN_S = 0.5
 LAST_READS_S = 15.0

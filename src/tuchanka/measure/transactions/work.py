@@ -2,6 +2,10 @@
 
 Each appends to lists and reads them, for a list remembers all that was done to it. In a ``bank`` the lists are what
 accounts were moved by, and money moves with them.
+
+An ``append`` transaction has one to four steps on ten lists. Transactions lock only the workload's table, always in
+the same order, and time out after 3 s of waiting or 10 s of inactivity. Each level stops after a million
+transactions.
 """
 
 from collections import Counter

@@ -2,6 +2,8 @@
 
 When a check is due, the primary verifies the archive's files, and a standby restores the newest backup beside its own
 data. Every run copies the outcomes from the archive to the node, where ``status`` reads them.
+
+A check with a time of day starts within 20 minutes of that time.
 """
 
 import argparse

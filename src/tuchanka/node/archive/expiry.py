@@ -1,4 +1,7 @@
-"""Deletes the backups and the WAL that are older than ``keep``, whether or not new backups succeed."""
+"""Deletes the backups and the WAL that are older than ``keep``, whether or not new backups succeed.
+
+The primary deletes an expired backup within a minute, even while new backups fail or the disk is full.
+"""
 
 from collections.abc import Collection
 from dataclasses import dataclass, field

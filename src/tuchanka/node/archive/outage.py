@@ -1,4 +1,9 @@
-"""Lets a step of a recovery outlast an outage of the archive, such as a reboot of the repository host."""
+"""Lets a step of a recovery outlast an outage of the archive, such as a reboot of the repository host.
+
+After a failure, the archive is not contacted for 10 s, and an asynchronous archive gets single segments for 30 s. If
+the primary loses power during a backup, its lock can delay the next backup by two minutes. Under Patroni, the next
+primary is certain to have only ``wal_keep_size`` of the unarchived WAL.
+"""
 
 import itertools
 from collections.abc import Awaitable, Callable, Sequence

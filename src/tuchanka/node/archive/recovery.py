@@ -3,6 +3,9 @@
 pgBackRest writes its recovery settings into ``postgresql.auto.conf``, which overrides the configuration; they are
 removed once the recovery has ended. A restore that is complete leaves ``RESTORED`` in the directory, with the key of
 its backup and target, so that the same command continues with the replay after an interruption.
+
+If the directory of a tablespace that is newer than the backup has outlived all data directories, the recovery deletes
+its files, and runs a second time.
 """
 
 import re

@@ -1,4 +1,10 @@
-"""The program ``events`` follows the journal, and flushes each event to the node's log before a reset loses it."""
+"""The program ``events`` follows the journal, and flushes each event to the node's log before a reset loses it.
+
+After a reset, the program also reads the end of the previous boot's journal. A full disk, a discarded file or a wait
+that recurs is recorded once a minute. Of a PITR or an upgrade, the log has only the command and the restarts, and it
+lacks the sessions that end with a revoked account. For the time before this program was installed, ``tuchanka
+events`` searches the journals, which show no power loss.
+"""
 
 import json
 import os

@@ -3,6 +3,12 @@
 The guard never promotes a server, and never changes Patroni's keys. It stops the primary and its Patroni, which gives
 up the leader key once the server is down. Patroni stays stopped: on a full disk pg_rewind would fail.
 The guard also gives the leader its permit to write the archive.
+
+The guard tests every second, by starting a process and writing 64 KiB to the data and WAL directories. After failures
+for ``retry_timeout``, it shuts the server down and stops Patroni, which stays stopped because pg_rewind would lack
+space. The primary stays while Patroni is paused, and unless a promotable standby lacks at most 1 MiB of WAL and has a
+key below /tuchanka/fit/ in etcd. On a full disk the shutdown checkpoint fails, so an asynchronous standby may miss
+commits.
 """
 
 import json

@@ -1,4 +1,12 @@
-"""Asks the cluster software to move this node's primaries. The move is that software's own switchover."""
+"""Asks the cluster software to move this node's primaries. The move is that software's own switchover.
+
+A node ranks its evidence of the client network: nothing, a carrier, another node, another machine, a gateway. It
+yields to a node that it reaches only on the replication network, and whose rank has been higher for Corosync's token
+timeout or Patroni's ``retry_timeout``. A risen rank counts only after 10 s, because a switch's ports do not return
+together. Under Pacemaker, the attribute ``client-network-lost`` lowers the score by a finite amount, so the primary
+stays if no standby may be promoted. Patroni may promote a third node that has lost that network, which then hands
+over.
+"""
 
 import base64
 import json

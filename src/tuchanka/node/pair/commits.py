@@ -15,11 +15,13 @@ NO_STANDBY = '"no such standby"'
 FIRST_SAFE_RELEASE = {13: 21, 14: 18, 15: 13, 16: 9, 17: 5}
 """In earlier releases, commits don't wait for a moment after each start (SYNC_STANDBY_INIT in syncrep.c)."""
 DISCONNECTED_S = 0.5
+"""The primary goes on alone when its standby has been disconnected for this long."""
 NEAR_S = 0.5
 """Commits wait again only for a standby that confirms WAL within this time."""
 PROBE_S = 2.0
 RETRY_S, LONGEST_RETRY_S = 0.25, 16.0
 FIRST_HOLD_S, LONGEST_HOLD_S = 30.0, 240.0
+"""After a standby has flapped, the primary stays alone this long; each further stall doubles the time."""
 STABLE_S = 60.0
 """A standby flaps if it blocks commits again within this time after its last stall and hold."""
 

@@ -13,6 +13,7 @@ from tuchanka.node.pair.local_server import Look, Waiter
 SLOW_S, LINGER_S = 0.15, 1.0
 """The standby is behind when a commit has waited for ``SLOW_S``, and for ``LINGER_S`` after the last such commit."""
 TICK_S = 0.025
+"""While the standby is behind, each further waiting session is suspended within this time."""
 SILENCE_S = 3.0
 """Without a look for so long, the keeper can't tell which commits the standby has."""
 

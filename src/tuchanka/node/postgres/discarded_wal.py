@@ -1,4 +1,7 @@
-"""Saves the WAL that only one copy has, before a rewind or a new copy discards it."""
+"""Saves the WAL that only one copy has, before a rewind or a new copy discards it.
+
+The saved segments have to leave 256 MiB free, or 5 % of a disk below 5 GiB. Otherwise the restore changes nothing.
+"""
 
 from dataclasses import dataclass
 

@@ -6,6 +6,8 @@ process is paused, and a connection that cannot be reached keeps the kernel's ow
 
 This module's text is sent with that of ``supervisor``, and has the same restrictions. Sources: tcp(7), socket(7),
 pidfd_getfd(2), which needs Linux 5.6, and ``struct tcp_info`` in linux/tcp.h.
+
+Other packets thus wait about 5 to 10 ms longer at most, or a quarter of a long round trip.
 """
 
 import ctypes

@@ -9,6 +9,10 @@
 
 What cannot be put back is saved beside the discarded WAL. If a server has run since ``save``, no file is replaced.
 ``name-wal`` prints the directory for a new copy's WAL if ``pg_wal`` was a link at ``save``, which Patroni forgets.
+
+A replaced file of at most 64 MB is saved in discarded-wal/INSTANCE/files-TIME. Patroni recreates the target of a
+pg_wal link, so postgres must be able to write its parent. A node that has lost its data directory gets the primary's
+files, and an adopted Patroni cluster keeps none.
 """
 
 from pathlib import Path

@@ -1,4 +1,9 @@
-"""Runs pg_rewind on a stopped copy, as a unit that marks the data as half changed until the result is checked."""
+"""Runs pg_rewind on a stopped copy, as a unit that marks the data as half changed until the result is checked.
+
+However little has diverged, pg_rewind copies each page that has changed since the last common checkpoint, and before
+PostgreSQL 19 all of the primary's pg_wal. A command's rewind logs in as the temporary role ``rewinder_NODE``, which
+can only read files.
+"""
 
 from collections.abc import Sequence
 from pathlib import Path

@@ -3,6 +3,11 @@
 A unit does a whole step, from one consistent state of the disk to the next. A later command attaches to a unit that
 still runs. It never uses the result of a unit that has ended unattended, which may be of an earlier incident: it
 looks at the disk, as after any interruption. ``supervisor`` is the part that runs on the node.
+
+pg_rewind and pgBackRest have no rate limit, so their processes are paused for up to two seconds at a time. Their
+limit therefore holds on average, and only down to a few megabytes per second. For a backup from a standby, it counts
+the compressed bytes. A running copy keeps its limit. A finished base backup is used again only if the primary still
+has the WAL since its start; an interrupted restore from the archive keeps the files that it has fetched.
 """
 
 import asyncio

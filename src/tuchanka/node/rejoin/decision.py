@@ -1,4 +1,10 @@
-"""Decides whose turn it is to use PostgreSQL on a node, and what the node does next or waits for. Pure."""
+"""Decides whose turn it is to use PostgreSQL on a node, and what the node does next or waits for. Pure.
+
+If the cluster has no primary, even a node that is damaged or keeps failing helps to start it, because a start
+overwrites no data. A repair that would stop another instance's primary, or cost the quorum, waits for an
+administrator. Commits with ``synchronous_commit`` below ``on`` count as unacknowledged, except those of a
+subscription.
+"""
 
 import math
 from collections.abc import Mapping

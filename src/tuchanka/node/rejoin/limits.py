@@ -5,8 +5,11 @@ from typing import NamedTuple
 PAUSES_S = (0.0, 10.0, 30.0, 60.0, 120.0, 300.0, 600.0)
 """The pause before an attempt, by the number of attempts that have failed in a row. The last pause is repeated."""
 ALARMING_FAILURES = 3
+"""From this failure in a row on, the node raises ``NeedsAdministrator``, and keeps trying."""
 MAX_STARTS, STABLE_S = 10, 600.0
+"""A node gives up after so many rejoins between which it never worked so long. Waiting is no attempt."""
 MAX_BEGUN_COPIES, COPY_FORGOTTEN_S = 2, 3600.0
+"""An interrupted base backup is repeated once; a second backup needs an hour of work in between."""
 
 
 class Record(NamedTuple):

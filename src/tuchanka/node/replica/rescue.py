@@ -1,6 +1,9 @@
 """Recovers a delayed replica's stopped copy to a time, by a PITR in which that copy takes the place of a backup.
 
 The command line runs this by SSH, so a rescue needs no ``apply`` first.
+
+While the archive is unreachable, a rescue reaches only the WAL that the replica has fetched: usually the rest of one
+segment. After an interruption, the replica replays nothing beyond the target.
 """
 
 import json

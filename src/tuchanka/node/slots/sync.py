@@ -1,4 +1,8 @@
-"""Keeps PostgreSQL's slot synchronization working on one copy, whichever role that copy has."""
+"""Keeps PostgreSQL's slot synchronization working on one copy, whichever role that copy has.
+
+Under Pacemaker, each standby streams through a slot ``slot_sync_on_NODE``, which stops holding back VACUUM a minute
+after that standby has left.
+"""
 
 import json
 import os

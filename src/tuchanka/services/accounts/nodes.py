@@ -1,4 +1,7 @@
-"""What the nodes have for accounts: TLS, tickets for their standbys, ways to log in, and roles for people."""
+"""What the nodes have for accounts: TLS, tickets for their standbys, ways to log in, and roles for people.
+
+A login with an LDAP password fails after 3 s if the directory hangs. A standby without a ticket uses its password.
+"""
 
 from collections.abc import Iterator, Mapping
 

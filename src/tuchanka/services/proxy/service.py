@@ -2,6 +2,8 @@
 
 With pooling, PgBouncer listens on the applications' port, and HAProxy behind it on 127.0.0.1. HAProxy always has the
 unpooled port. Sources: HAProxy's Configuration Manual; pgbouncer(5).
+
+HAProxy passes TLS on, so its clients see the server's certificate; PgBouncer presents its own.
 """
 
 import hashlib

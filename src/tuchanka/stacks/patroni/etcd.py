@@ -1,6 +1,10 @@
 """What an etcd needs that takes no writes any more: room in its store, or a majority of its members.
 
 Sources: etcd, "Maintenance" (space quota, defragmentation), "Disaster recovery", and its option --force-new-cluster.
+
+The quota is 2 GiB or ``ETCD_QUOTA_BACKEND_BYTES``, and ``EtcdFull`` warns from 80 %. Patroni alone does not fill it,
+because etcd compacts its history every hour. A cluster that is rebuilt from one member may lack Patroni's latest
+updates, so all machines must run then, for the most advanced standby to be promoted.
 """
 
 import json

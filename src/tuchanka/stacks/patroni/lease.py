@@ -3,6 +3,9 @@
 Patroni gives the watchdog ``ttl - safety_margin`` seconds. ``ttl`` is in the DCS, and the margin in each node's file.
 A new margin beside the old ``ttl`` could leave too little, and reset a healthy primary. So a margin grows only after
 every Patroni has the longer lease, and shrinks before the lease does.
+
+``apply`` raises ``ttl`` before ``safety_margin``, and lowers it afterwards, so the watchdog's timeout is briefly
+longer than both its old and its new value.
 """
 
 import json

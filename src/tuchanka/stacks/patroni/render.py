@@ -1,4 +1,8 @@
-"""Every file that Patroni, etcd and vip-manager need on a machine. Pure."""
+"""Every file that Patroni, etcd and vip-manager need on a machine. Pure.
+
+vip-manager asks the local Patroni only if a watchdog is required, because the VIP would stay on a node whose Patroni
+was killed. Otherwise it follows etcd, so an isolated node keeps the VIP until it reaches etcd again.
+"""
 
 import shlex
 from collections.abc import Mapping

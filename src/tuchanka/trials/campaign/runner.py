@@ -1,4 +1,7 @@
-"""A campaign: planned trials, the clusters side by side, into one history."""
+"""A campaign: planned trials, the clusters side by side, into one history.
+
+A second Ctrl-C does not wait for the healing. A cluster whose rollback fails is skipped, and the exit status is 3.
+"""
 
 import asyncio
 import contextlib

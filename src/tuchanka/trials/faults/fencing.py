@@ -1,6 +1,9 @@
 """Faults of fencing: what is to make sure that a lost node is off fails, or lies.
 
 Each comes alone, and followed by the loss of the node that it should have ended.
+
+Pacemaker's monitor operation sees neither ``bmc-forgot`` nor ``bmc-refuses``; ``fence --dry-run`` detects the former.
+``bmc-wrong-node`` powers the first synchronous standby off, so both nodes with the latest commits may be off.
 """
 
 from collections.abc import Callable

@@ -1,4 +1,7 @@
-"""Faults of a whole machine: it stops in the middle of what it does, its kernel panics, or its clock is wrong."""
+"""Faults of a whole machine: it stops in the middle of what it does, its kernel panics, or its clock is wrong.
+
+``softdog`` stops in a kernel panic, so such a machine reboots only if ``kernel.panic`` is set.
+"""
 
 from functools import partial
 

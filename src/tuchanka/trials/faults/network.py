@@ -1,6 +1,11 @@
 """Faults of the network: links that are pulled, and traffic that doesn't arrive.
 
 Each partition is a function from a target to cuts: who can't hear whom. ``cut_fault`` makes the fault of it.
+
+A fault lasts through a reboot, and spares the BMCs. With two networks it hits both, unless its name says otherwise.
+No fault corrupts, duplicates or reorders packets. ``flapping-link`` can cause a fencing under ``fast``, and
+``heavy-packet-loss`` that of the healthy node. ``partial-partition`` fences an unpredictable node, with an outage of
+up to 30 s. After ``split-sites`` into halves, the witness votes for a pair's primary, or else for the lowest node ID.
 """
 
 import asyncio

@@ -1,4 +1,7 @@
-"""Faults of power: machines, sites and clusters that lose it."""
+"""Faults of power: machines, sites and clusters that lose it.
+
+``blackout`` spares the witness, which other clusters may use, and ``full-blackout`` only the service machines.
+"""
 
 import asyncio
 import time

@@ -1,4 +1,9 @@
-"""Faults of processes: the programs of a node, each killed and frozen."""
+"""Faults of processes: the programs of a node, each killed and frozen.
+
+``transition-delay`` would prevent the fencing after a killed controller, but would slow every failover. A second
+``freeze-pacemakerd`` within 10 s causes a failover. During ``freeze-postmaster``, sessions keep working; Patroni
+monitors through such a session, and so restarts nothing. PostgreSQL never ends a frozen WAL receiver; first aid does.
+"""
 
 import json
 import time

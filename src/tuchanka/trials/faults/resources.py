@@ -1,4 +1,8 @@
-"""Faults of resources: a machine that has used up its processes, memory, disk or processor; never the host."""
+"""Faults of resources: a machine that has used up its processes, memory, disk or processor; never the host.
+
+A machine that ignores the healing for 10 s is power-cycled. ``cpu-starved`` occupies one core of the host, and
+``memory-exhausted`` is milder on a host with swap and cgroup v1.
+"""
 
 import os
 import shlex

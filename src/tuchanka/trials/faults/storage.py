@@ -1,4 +1,8 @@
-"""Faults of storage: data that is lost, can't be written, or is wrong, and a disk that hangs."""
+"""Faults of storage: data that is lost, can't be written, or is wrong, and a disk that hangs.
+
+Healing ``disk-errors`` reboots the machine, because its file system does not recover otherwise. ``table-corrupted``
+damages only the trial's table, and causes no failover, because neither stack checks data pages.
+"""
 
 import time
 from functools import partial

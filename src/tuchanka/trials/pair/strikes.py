@@ -2,6 +2,10 @@
 
 A failover meets a connection in only one state, and leaks at most one slot of a pool for each running request.
 A strike does to a connection what the failover did, but leaves the servers alone, so it can be repeated quickly.
+
+A strike looks like its fault. Idle connections with LISTEN or a session's advisory lock are spared, and successive
+strikes inside a transaction take its statements in turn. A state that does not occur within ten successes and three
+seconds, or ``--watch``, is reported as not tested.
 """
 
 import re

@@ -1,6 +1,9 @@
 """A run as far as it has come: its beats, the outage, the trials that are done and those to come. Pure.
 
 Only the events of trials that are under way are kept: a campaign may have millions.
+
+Live phases are timed when their events arrive, up to some tenths of a second late; the report uses the journal's
+times.
 """
 
 from collections import Counter, defaultdict, deque

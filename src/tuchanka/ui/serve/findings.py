@@ -1,4 +1,8 @@
-"""What the page says of a cluster: how bad it is, why, and what to type. Pure."""
+"""What the page says of a cluster: how bad it is, why, and what to type. Pure.
+
+An alarm appears when the page's process has seen its condition for the alarm's delay, and the last hour lists only
+the findings that this process has seen.
+"""
 
 import re
 from collections.abc import Mapping, Sequence

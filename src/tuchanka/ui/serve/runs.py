@@ -1,4 +1,7 @@
-"""Finds the runs of this machine, and follows those that go on."""
+"""Finds the runs of this machine, and follows those that go on.
+
+The page also lists the runs in ./tuchanka-reports. Without root, it cannot list root's runs in other directories.
+"""
 
 import asyncio
 import html

@@ -2,6 +2,9 @@
 
 The server listens only in the lab's network namespace, and has a private ``/etc/passwd`` with a login for each node.
 A login gets ``fence_shell.sh``, and no access to the host.
+
+In a lab, ``fence_virsh`` needs no parameters, but the host needs openssh-server. Emulated machines need
+``device_start_s`` and ``device_timeout_s`` above 10 s.
 """
 
 import shlex

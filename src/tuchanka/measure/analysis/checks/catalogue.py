@@ -1,4 +1,9 @@
-"""Every check of a trial: its name, what any cluster promises, and the function that makes it. Pure."""
+"""Every check of a trial: its name, what any cluster promises, and the function that makes it. Pure.
+
+*Reads in order* holds only within one connection, because a VIP can move to a standby that has replayed less.
+*Daemons* and *bystanders* do not apply if quorum decides which side of a faulty link is fenced. *Reads* is not
+required if nothing was read through a standby VIP.
+"""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

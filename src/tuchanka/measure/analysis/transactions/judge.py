@@ -1,4 +1,11 @@
-"""Which anomalies break which promise of a database, what each means in its users' words, and the verdict. Pure."""
+"""Which anomalies break which promise of a database, what each means in its users' words, and the verdict. Pure.
+
+The anomalies are those of Elle (https://arxiv.org/abs/2003.10554), besides lost commits and unwritten elements. The
+model ``repeatable-read`` is the academic model, which forbids write skew; PostgreSQL's level is
+``snapshot-isolation``. An anomaly with the suffix ``-realtime`` violates only the order of the acknowledgements. If
+the two longest reads of a list contradict each other, the first gives the order, whereas Elle may take either; only
+``read-uncommitted`` can differ by that.
+"""
 
 from collections import Counter
 from dataclasses import dataclass

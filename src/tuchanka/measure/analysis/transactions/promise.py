@@ -2,6 +2,11 @@
 
 Where replication is asynchronous a failover may take back the last commits, and what was read of them. That is as
 promised, and is counted; all the rest has to be as if those had never been.
+
+``measure`` expects the strong model, without lost commits, if replication is synchronous at its start; ``test``
+decides by the topology and the fault. Two primaries are always an anomaly. Reads on standbys are judged as read
+committed, and stale reads violate only ``remote_apply`` with all standbys synchronous. ``anomalies`` makes none of
+these exceptions.
 """
 
 from collections.abc import Hashable

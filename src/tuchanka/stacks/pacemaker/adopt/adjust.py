@@ -3,6 +3,9 @@
 No server is restarted. The helpers are installed before the CIB names their agent, and removed after it no longer
 does. A longer wait for the watchdog comes before Corosync's timeouts, and a shorter wait after them, so that the
 safety margin in between is never smaller than at both ends.
+
+The first node keeps the earlier CIB in /var/lib/tuchanka/replaced. An adopted cluster gets neither ``caught_up`` nor
+``fencing_at_once``, and its agent flushes no ARP entries.
 """
 
 import difflib

@@ -1,4 +1,10 @@
-"""The timeouts of a cluster, from the topology's profile and overrides."""
+"""The timeouts of a cluster, from the topology's profile and overrides.
+
+With a witness, ``steady`` has its short token only if all instances are pairs. Other clusters depend on the witness's
+vote while half of their nodes are down, and tolerate a pause of 4 s only with a token of 3000 ms, a consensus of
+3600, a ``sync_timeout`` of 4000 and a wait of 10000 for the watchdog. With the commit fence and automatic rejoin,
+``dc_deadtime_s`` is 1 instead of 10, because the nodes have found each other before they start Pacemaker.
+"""
 
 import difflib
 import math

@@ -1,6 +1,9 @@
 """What the timeouts lead to: the predicted reactions, and the safety margin of a cut-off primary. Pure arithmetic.
 
 The phases of a reaction are named as the journals' anatomy names them.
+
+Two delays are not predicted. If a node's link returns while the others wait for its fencing, and then fails again, a
+fixed timeout in Pacemaker adds 30 s. Pacemaker 3.0.2 and later request fencing up to 1.8 s later.
 """
 
 import math

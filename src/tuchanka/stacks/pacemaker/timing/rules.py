@@ -1,4 +1,8 @@
-"""The rules that every set of timeouts must obey; each names its source. Used by the lint and ``tuchanka timing``."""
+"""The rules that every set of timeouts must obey; each names its source. Used by the lint and ``tuchanka timing``.
+
+The fencing margin is smaller if Corosync blocks in disk I/O, which only sbd detects: with ``fast`` and no witness,
+the node then reboots up to 5 s after the fault, and a standby can be promoted after 5.3 s.
+"""
 
 from collections.abc import Callable
 

@@ -1,6 +1,9 @@
 """What administrators, jobs and clients do to a cluster that works: alone, or before its primary is lost.
 
 Each is a few shell scripts on the nodes of an instance, and one that takes them back; no machine breaks.
+
+Most mistakes cause no outage, so the trial checks for an alarm. Healing ``settings-unequal`` keeps the higher value
+on all nodes, and healing ``second-primary`` discards that server's writes.
 """
 
 from collections.abc import Sequence

@@ -1,4 +1,9 @@
-"""Faults of the archive's store, and those that only an archive brings a copy back from."""
+"""Faults of the archive's store, and those that only an archive brings a copy back from.
+
+``store-off``, ``store-hung``, ``store-full`` and ``store-then-primary`` also apply to a repository host. Only a
+verification or a restore detects ``store-corrupted``. ``total-loss`` first waits for ``archive_timeout``, at most
+five minutes.
+"""
 
 import asyncio
 import contextlib
