@@ -1,6 +1,9 @@
 """What an instance's databases and settings need outside the data directory, and which node lacks it.
 
 All copies have the same catalogs, so each node checks itself with ``dependencies.pl``.
+
+A file that no node has is not reported. If a database cannot be read, the standby's readiness is unknown, and
+``switchover`` warns; if its files are damaged, ``switchover`` refuses.
 """
 
 import shlex
