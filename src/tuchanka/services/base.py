@@ -40,6 +40,12 @@ def client_networks(topology: Topology, instance: Instance) -> tuple[str, ...]:
     return expand_networks(topology, instance.client_networks)
 
 
+def list_admitted_networks(topology: Topology, instance: Instance) -> tuple[str, ...]:
+    """Return the networks that a firewall must let pass: the instance's, and those of its declared databases."""
+    of_databases = (network for database in instance.databases for network in database.client_networks)
+    return expand_networks(topology, (*instance.client_networks, *of_databases))
+
+
 def expand_networks(topology: Topology, names: tuple[str, ...]) -> tuple[str, ...]:
     """Return the networks with the sites' subnets in place of ``subnet``."""
     named = (list_trusted_subnets(topology) if network == "subnet" else (network,) for network in names)

@@ -11,7 +11,7 @@ from tuchanka.node.postgres.discarded_wal import SAVED
 from tuchanka.node.replica import files
 from tuchanka.node.restore.node_state import KeptInstance
 from tuchanka.services.archive.service import UNITS
-from tuchanka.services.base import Service, client_networks
+from tuchanka.services.base import Service, list_admitted_networks
 from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.services.node_package import render_program
 from tuchanka.topology.instance import Instance
@@ -152,7 +152,7 @@ class ReplicaService(Service):
     def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
         """Yield the ports of a replica's servers."""
         for instance in topology.find_replica(machine)[0].instances if topology.is_replica(machine) else ():
-            yield Port(instance.port, "PostgreSQL", instance.nodes, client_networks(topology, instance))
+            yield Port(instance.port, "PostgreSQL", instance.nodes, list_admitted_networks(topology, instance))
 
     def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
         """Yield a replica's secrets and state."""

@@ -26,7 +26,7 @@ from tuchanka.node.postgres.discarded_wal import SAVED
 from tuchanka.node.postgres.replicator import trust_file
 from tuchanka.postgres.logical_slots import TIMEOUT_OVERRIDES, list_guard_state
 from tuchanka.services import registry
-from tuchanka.services.base import LAB_CA, client_networks
+from tuchanka.services.base import LAB_CA, list_admitted_networks
 from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.services.node_package import HOME, LINK
 from tuchanka.topology.endpoint import list_callers
@@ -69,7 +69,7 @@ def list_ports(topology: Topology, machine: str) -> tuple[Port, ...]:
     for cluster in _list_clusters(topology, machine):
         ports += configuration_of(cluster).list_ports(topology, cluster, machine)
     for instance in instances_on(topology, machine):
-        callers, networks = list_callers(instance), client_networks(topology, instance)
+        callers, networks = list_callers(instance), list_admitted_networks(topology, instance)
         callers += tuple(replica.name for replica in topology.cluster_of(machine).replicas)
         key = f"{_find_key(topology, instance)}.port"
         ports.append(Port(instance.port, "PostgreSQL", callers, networks, key, instance.name))

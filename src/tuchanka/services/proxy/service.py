@@ -14,7 +14,7 @@ from typing import Literal
 
 from tuchanka.base.files import File
 from tuchanka.node.proxy.names import CHECK_ROLE, CONTROL, LOOKUP_ROLE, ProxyNames
-from tuchanka.services.base import Service, Sql, client_networks, unless_there
+from tuchanka.services.base import Service, Sql, list_admitted_networks, unless_there
 from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.services.node_package import render_program
 from tuchanka.services.scram import verifier
@@ -130,7 +130,7 @@ class ProxyService(Service):
         """Yield both ports of each instance. With pooling, HAProxy has the first port on 127.0.0.1."""
         for instance in list_proxied(topology, machine):
             port, unpooled = list_proxy_ports(topology, instance)
-            networks, name = client_networks(topology, instance), instance.name
+            networks, name = list_admitted_networks(topology, instance), instance.name
             key = f"{instance_key(topology.cluster_with_instance(name), instance)}.proxy"
             bind: Literal["any", "address"] = "any" if is_pooled(instance) else "address"
             yield Port(port, "the proxy", (), networks, f"{key}.port", name, bind=bind)
