@@ -25,7 +25,10 @@ from tuchanka.topology.instance import Instance
 from tuchanka.topology.named import find_named
 from tuchanka.topology.types import Topology
 
-SESSION = "set lock_timeout = '250ms'; set default_transaction_read_only = off; set client_min_messages = error;\n"
+SESSION = (
+    "set lock_timeout = '250ms'; set default_transaction_read_only = off;\n"
+    "set client_min_messages = error; set log_transaction_sample_rate = 0;\n"
+)
 """A statement that waits for a lock makes the application's queries wait behind it."""
 UNLOGGED = (
     "set local log_statement = none; set local log_min_error_statement = panic;\n"

@@ -94,13 +94,14 @@ def list_trials(situation: Situation, passwords: Mapping[str, str]) -> Iterator[
 async def try_logins(client: Runner, programs: str, trials: Sequence[tuple[Trial, str]]) -> dict[Trial, str]:
     """Log in from ``client`` for each trial and its connection string; return the failed trials with the reasons.
 
-    The passwords are in no argument and no file, and psql proves them by SCRAM.
+    The passwords are in no argument and no file, and psql proves them by SCRAM. Each session ends within a
+    transaction, so that PgBouncer closes its server connection instead of keeping one for every role.
     """
 
     async def try_batch(batch: Sequence[tuple[Trial, str]]) -> list[str]:
         lines = (
             f"{trial.role}\n{trial.password}\n{server} {format_dbname(trial.database)}\n"
-            f"{FOR_TRANSACTION}{trial.query}\n"
+            f"begin; {FOR_TRANSACTION}{trial.query}\n"
             for trial, server in batch
         )
         argv = ["sh", "-c", LOG_IN, f"{programs}/psql", str(LOGIN_S)]
@@ -193,7 +194,7 @@ async def verify_logins(deployment: Deployment, name: str, progress: Progress) -
         try:
             await wait_until(have_all_passed, deadline_s=RETRY_S, interval_s=2, what=f"the logins to {name}")
         except DeadlineExceeded as error:
-            hint = "the changes are made; check the role's attributes and the rules in hba, then run apply again"
+            hint = "the changes are made; check the role's attributes, and the rules in hba for its password"
             raise DeploymentError(problem, where=name, hint=hint) from error
 
 
