@@ -1,6 +1,7 @@
 """The tables ``databases`` and ``roles`` without a server: their refusals, their rules, and their step."""
 
 import asyncio
+import os
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
@@ -23,6 +24,7 @@ from tuchanka.manage.databases.catalog import Catalog, Contents, ExistingDatabas
 from tuchanka.manage.databases.comparison import find_changes
 from tuchanka.manage.databases.model import Situation
 from tuchanka.manage.databases.passwords import ensure_password
+from tuchanka.manage.install.firewall import list_openings
 from tuchanka.manage.install.supplies import list_required
 from tuchanka.postgres.proxy_access import find_proxy_rules
 from tuchanka.services.extensions import Jobs
@@ -114,6 +116,14 @@ def test_a_password_file_may_be_missing_but_not_wrong(tmp_path: Path):
         ensure_password(Role("app", str(tmp_path / "app.password/below")))
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root gives a file away")
+def test_a_file_that_is_generated_under_sudo_belongs_to_the_caller(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    os.chown(tmp_path, 4321, 4321)
+    monkeypatch.setenv("SUDO_UID", "4321")
+    ensure_password(Role("app", str(tmp_path / "app.password")))
+    assert (tmp_path / "app.password").stat().st_uid == 4321
+
+
 def test_a_database_admits_only_its_roles_from_its_networks():
     databases = {"my shop": {"owner": "all", "readers": ["a,b #"], "client_networks": ["10.1.0.0/16"]}}
     topology = declare(databases=databases, proxy=POOLER)
@@ -121,6 +131,11 @@ def test_a_database_admits_only_its_roles_from_its_networks():
     rules = machine_files(topology, "pg1")[HBA].content
     assert rules.replace(rule, "") != rules
     assert rules.index("host all postgres all reject") < rules.index(rule)
+    assert {opening.port for opening in list_openings(topology, "pg1") if "10.1.0.0/16" in opening} == {
+        5432,
+        5532,
+        5632,
+    }
     pooler = find_proxy_rules(topology, find_shop(topology)).pooler
     admitting = [line for line in pooler if "10.1.0.0/16" in line and not line.endswith("reject")]
     assert admitting == ['host "my shop" "a,b #","all" 10.1.0.0/16 scram-sha-256']

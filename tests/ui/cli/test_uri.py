@@ -130,3 +130,5 @@ def test_a_declared_database_brings_its_owner_and_the_password_in_its_file(
     assert {key: parsed[key] for key in parsed.keys() & {"user", "dbname", "password"}} == login
     assert forms["environment"].get("PGPASSWORD") == login.get("password")
     assert forms["pgpass"].endswith(r":p@\:/'\\ é%" if "password" in login else ":PASSWORD")
+    assert main(["--topology", str(tmp_path / "t.toml"), "uri", "krogan2", *options]) == 0
+    assert ("chat%20app.password" in capsys.readouterr().err) == (login.get("user") == "chat app")

@@ -23,3 +23,9 @@ def find_password(instance: Instance, role: str) -> str:
     """Return the password of a declared role; empty for any other role, or if this user lacks the role's file."""
     file = list_role_files(instance).get(role)
     return password_in(Path(file)) if file else ""
+
+
+def find_missing_file(instance: Instance, role: str) -> str | None:
+    """Return the password file of a declared role if this user can't read it; otherwise ``None``."""
+    files = {declared.name: declared.password_file for declared in instance.roles}
+    return None if role in list_role_files(instance) else files.get(role)

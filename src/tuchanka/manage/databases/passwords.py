@@ -16,6 +16,13 @@ def read_passwords(instance: Instance) -> dict[str, str]:
     return {role: password_in(Path(file)) for role, file in list_role_files(instance).items()}
 
 
+def _give_to_caller(file: Path) -> None:
+    """Under sudo, as in a lab, give a new file to the calling user if its directory is that user's."""
+    directory = file.parent.stat()
+    if os.geteuid() == 0 and os.environ.get("SUDO_UID") == str(directory.st_uid):
+        os.chown(file, directory.st_uid, directory.st_gid, follow_symlinks=False)
+
+
 def ensure_password(role: Role) -> str:
     """Return the password in the role's file, which is generated first if it does not exist."""
     file = Path(role.password_file)
@@ -26,4 +33,5 @@ def ensure_password(role: Role) -> str:
             what, hint = f"can't be created: {error.strerror}", "create it, or change the role's password_file"
             raise HostError(what, where=str(file.parent), hint=hint, code="file-unwritable") from error
         write_atomically(file, f"{secrets.token_hex(24)}\n", mode=0o600)
+        _give_to_caller(file)
     return password_in(file)

@@ -19,11 +19,12 @@ from tuchanka.cluster.deployment.recorded import with_recorded_factors
 from tuchanka.cluster.deployment.servers import folder_of
 from tuchanka.manage.client_timeout import describe_client_timeout, find_client_timeout
 from tuchanka.manage.client_tls import choose_tls, find_role_problem, list_hosts
-from tuchanka.manage.databases.connecting import complete_login, find_password
+from tuchanka.manage.databases.connecting import complete_login, find_missing_file, find_password
 from tuchanka.node.postgres.psql import AS_POSTGRES
 from tuchanka.postgres.clients import Place
 from tuchanka.services.base import LAB_CA
 from tuchanka.topology.endpoint import Endpoint, find_endpoint, find_unpooled_endpoint, list_nodes
+from tuchanka.topology.instance import Instance as DeployedInstance
 from tuchanka.topology.types import Topology
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
@@ -120,8 +121,16 @@ def uri(
             typer.echo(TLS_ADVICE[place.tls["sslmode"]], err=True)
         if timeout:
             typer.echo(describe_client_timeout(timeout), err=True)
-        if problem := find_role_problem(chosen, endpoint, user):
-            typer.echo(f"{problem}: name your application's role with --user", err=True)
+        typer.echo(_advise_on_login(chosen, endpoint, user), err=True, nl=False)
+
+
+def _advise_on_login(instance: DeployedInstance, endpoint: Endpoint, role: str) -> str:
+    """Return a line that says why the printed settings can't log in as they are; empty if nothing is known."""
+    if file := find_missing_file(instance, role):
+        return f"these settings have no password, because you can't read {file}\n"
+    if problem := find_role_problem(instance, endpoint, role):
+        return f"{problem}: name your application's role with --user\n"
+    return ""
 
 
 def _open_state(call: Call, topology: Topology) -> StateFolder:
