@@ -28,7 +28,7 @@ from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.steps.members import LeaveCluster
-from tuchanka.manage.operations import losses, up
+from tuchanka.manage.operations import losses, up, update
 from tuchanka.node.pair.marks import Marks
 from tuchanka.node.postgres.discarded_wal import DiscardedWal
 from tuchanka.node.postgres.written import Tail
@@ -144,6 +144,20 @@ def test_patroni_is_started_on_a_former_primary_only_with_consent(monkeypatch, i
     else:
         clock.run(up.bring_up(make_lab(), cluster, Silent()))
     assert stack.bring_up.await_count == (not question)
+
+
+@pytest.mark.parametrize("command", ["reboot", "update"])
+def test_planned_work_restarts_patroni_on_a_former_primary_only_with_consent(monkeypatch, command: str):
+    stack = Mock(plans_restores=False, observe=AsyncMock(return_value=DIVERGED_FILES.cluster))
+    stack.plan_absence = AsyncMock()
+    for module in (losses, update):
+        monkeypatch.setattr(module, "stack_of", lambda _: stack)
+    monkeypatch.setattr(losses, "find_discarded", AsyncMock(return_value=DiscardedWal("krogan2", "7", 1, "0/50", 16)))
+    monkeypatch.setattr(losses, "psql", AsyncMock(return_value=Completed(0, "[]", "")))
+    work, nodes = (update.reboot_node, NODE) if command == "reboot" else (update.update_cluster, [NODE])
+    with pytest.raises(LossNotConfirmed, match=NAMED):
+        clock.run(work(make_lab(), CLUSTER, nodes, Silent()))
+    stack.plan_absence.return_value.leave.assert_not_called()
 
 
 @pytest.mark.parametrize("version", [15, 17])

@@ -22,6 +22,7 @@ from tuchanka.cluster.state_store.journal import UpdateEntry, read_entry, write_
 from tuchanka.machines.base import Node, Power
 from tuchanka.machines.systems import find_upgrades, system_of
 from tuchanka.machines.systems.system import Change, Upgrades
+from tuchanka.manage.operations.losses import require_consent_to_return
 from tuchanka.manage.operations.outage import Gap, watch_outages
 from tuchanka.manage.operations.reboot import (
     needs_reboot,
@@ -98,6 +99,7 @@ async def update_cluster(
     """
     names = order_nodes(await observe_for_decision(deployment, cluster)) if planned is None else planned
     if names:
+        await require_consent_to_return(deployment, cluster, names)
         await check_slots_before_absence(deployment, cluster, names, progress)
     gaps: dict[str, Gap] = {}
 
@@ -160,6 +162,7 @@ def rank_gap(gap: Gap) -> tuple[int, float, bool]:
 async def reboot_node(deployment: Deployment, cluster: Cluster, name: str, progress: Progress) -> dict[str, Gap]:
     """Reboot a node and return each instance's outage; raise ``SwitchoverRefused`` if no standby can take over."""
     absence = await stack_of(cluster).plan_absence(deployment, cluster, name)
+    await require_consent_to_return(deployment, cluster, [name])
     await check_slots_before_absence(deployment, cluster, [name], progress)
     gaps = await measure_work(deployment, cluster, partial(absence.leave, progress), progress)
     await reboot_machine(deployment.machine(name), progress)
