@@ -9,11 +9,13 @@ import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
+from functools import partial
 from itertools import product
 from pathlib import Path
 
 import psycopg
 import pytest
+from psycopg.conninfo import conninfo_to_dict
 
 from tests.measure.client.test_connection import signed
 from tests.patience import HANGS_S, until
@@ -45,7 +47,7 @@ from tuchanka.node.proxy.haproxy import Answer
 from tuchanka.node.proxy.watch import UNREACHABLE_S
 from tuchanka.node.role_check.answers import Role
 from tuchanka.node.role_check.server import RoleHandler
-from tuchanka.postgres.proxy_settings import SETTABLE
+from tuchanka.postgres.proxy_settings import SETTABLE, find_server_sslmode
 from tuchanka.services.proxy.service import SECRET, render_removal
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology
@@ -287,6 +289,37 @@ def test_the_users_certificate_is_served_and_verified(bed: ProxyBed, tmp_path: P
     bed.certify_server(tmp_path / "server.crt", tmp_path / "server.key")
     bed.server.reload()
     until(lambda: all(can_query(port, **verified) for port in PORTS), "the verified logins")
+
+
+def test_a_host_list_is_verified_by_each_name_before_and_after_a_failover(bed: ProxyBed):
+    """The case of pgbouncer#1300, where PgBouncer compared a certificate with the whole list of hosts."""
+    bed.start()
+    printed = conninfo_to_dict(print_uri(bed)["uri"])
+    hosts = printed["host"].split(",")
+    assert (printed["sslmode"], sorted(hosts)) == ("verify-full", [PROXY, OTHER_PROXY])
+    verified = {"sslmode": "verify-full", "sslrootcert": printed["sslrootcert"]}
+
+    def is_served_by(node: str) -> bool:
+        with suppress(psycopg.OperationalError), ExitStack() as stack:
+            sessions = (connect(port, f"{OTHER_PROXY},{PROXY}", connect_timeout="2", **verified) for port in PORTS)
+            return ask_all([*map(stack.enter_context, sessions)]) == {NODES[node]}
+        return False
+
+    with drop_packets(f"ip daddr {OTHER_PROXY}"):  # the first host of the list is lost
+        for primary, standby in (("pg1", "pg2"), ("pg2", "pg1")):
+            bed.certify_server(bed.state.secrets / f"{primary}.pem", bed.state.secrets / f"{primary}.key")
+            bed.server.reload()
+            bed.answer(**{primary: PRIMARY, standby: STANDBY})
+            until(partial(is_served_by, primary), f"verified sessions on {primary}")
+            assert not any(can_query(port, host="other.test", hostaddr=PROXY, **verified) for port in PORTS)
+
+
+@pytest.mark.parametrize(
+    ("certificate", "sslmode"), [("/etc/tuchanka/tls.pem", "verify-ca"), ("/etc/ssl/db.pem", "require")]
+)
+def test_pgbouncer_verifies_the_deployments_certificate_also_if_a_setting_names_it(certificate: str, sslmode: str):
+    (instance,) = vary(of_instance=f'settings.ssl_cert_file = "{certificate}"').clusters[0].instances
+    assert find_server_sslmode(instance, instance.proxy) == sslmode
 
 
 def test_settings_reach_pgbouncer(bed: ProxyBed):

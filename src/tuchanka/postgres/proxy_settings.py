@@ -8,7 +8,7 @@ from tuchanka.node.proxy.pools import SPARE_SHARE
 from tuchanka.postgres.config import CLIENT_DEFAULTS
 from tuchanka.postgres.effective import boolean
 from tuchanka.postgres.known import amount
-from tuchanka.postgres.tls import offers_tls
+from tuchanka.postgres.tls import has_deployment_certificate, offers_tls
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.network import Proxy
 
@@ -102,5 +102,4 @@ def find_server_sslmode(instance: Instance, proxy: Proxy) -> str:
     """Return PgBouncer's sslmode towards PostgreSQL; without ``ca_file`` it can't verify a user's own certificate."""
     if not offers_tls(instance):
         return "prefer"
-    has_own_certificate = not {"ssl", "ssl_cert_file"}.isdisjoint(instance.settings)
-    return "require" if has_own_certificate and not proxy.ca_file else "verify-ca"
+    return "verify-ca" if proxy.ca_file or has_deployment_certificate(instance) else "require"
