@@ -7,9 +7,10 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 
@@ -24,9 +25,11 @@ from tuchanka.api.call import Call, Frontend
 from tuchanka.api.operating import run_with_consent
 from tuchanka.base.errors import NotConfirmed
 from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.runner import Completed
 from tuchanka.cluster import logical_slots
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.manage.moves.statements import keep_from_now
+from tuchanka.manage.operations import update
 from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.node.postgres.written import ORIGINS, Tail, written_after
 from tuchanka.node.slots import timeouts
@@ -195,6 +198,30 @@ def test_a_failover_slot_that_would_be_lost_is_an_alarm(change: Any, is_on: bool
     state = replace(state, instances=(replace(state.instances[0], slots=(replace(LOST, **change),)),))
     assert alarms(state) == is_on * [("SlotAtRisk", "krogan2")]
     assert (len(list_reported_problems(state, CLUSTER)), problems(state, CLUSTER)) == (is_on, ())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("version", [15, 17])
+def test_a_rolling_update_names_each_hand_made_slot_before_it_changes_anything(server: Server, version: int):
+    """The case of cloudnative-pg#7646. Without the option failover, a slot has no copy on the standby."""
+    slots = ("my_prod_db_1", "my_prod_db_2")
+    server.sql(*(f"select pg_create_logical_replication_slot('{slot}', 'pgoutput')" for slot in slots))
+
+    async def run_query(_: object, stdin: bytes, **__: object) -> Completed:
+        rows = server.sql(stdin.decode())
+        return Completed(0, rows[0][0] if rows else "", "")
+
+    nodes = {node: Mock(run=AsyncMock(return_value=Completed(0, "", ""))) for node in INSTANCE.nodes}
+    nodes[INSTANCE.home].run = run_query
+    cluster = replace(CLUSTER, instances=(replace(INSTANCE, postgresql=version, failover_slots=version == 17),))
+    rolling = partial(update.update_cluster, Mock(machine=nodes.get), cluster, INSTANCE.nodes)
+    with patch.object(update, "carry_out") as carry_out, patch.object(update, "describe_update"):
+        with pytest.raises(NotConfirmed, match=r"lose the logical slot my_prod_db_1 .* my_prod_db_2"):
+            run_with_consent(Call(frontend=Frontend()), rolling)
+        carry_out.assert_not_awaited()
+        run_with_consent(Call(frontend=Mock(wraps=Frontend(), confirm=Mock())), rolling)
+        carry_out.assert_awaited_once()
+    server.sql(*(f"select pg_drop_replication_slot('{slot}')" for slot in slots))
 
 
 def test_planned_work_asks_once_for_a_slot(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,5 +1,6 @@
 """Machines of an earlier version are brought up to date: which steps, in which order, and what is refused."""
 
+import re
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
@@ -8,6 +9,7 @@ import pytest
 
 from tests.conftest import ROOT
 from tests.refusals import raises_code
+from tests.topologies import add_keys, render_addresses
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PGPASS
@@ -16,28 +18,42 @@ from tuchanka.cluster.deployment.record import STAMP, digest
 from tuchanka.cluster.deployment.revision import REVISION, Stamp, parse_stamp
 from tuchanka.manage.apply import words
 from tuchanka.manage.apply.ordering.order import decide_steps
-from tuchanka.manage.apply.planning.compare import compare_files, compare_shared_keys
+from tuchanka.manage.apply.planning.compare import (
+    WantedSettings,
+    compare_files,
+    compare_settings,
+    compare_shared_keys,
+)
 from tuchanka.manage.apply.planning.model import Difference, Plan, Unseen
 from tuchanka.manage.apply.planning.observe import Observed, ObservedFile
-from tuchanka.manage.apply.planning.wanted import render_wanted
+from tuchanka.manage.apply.planning.server import Line, Server, Setting
+from tuchanka.manage.apply.planning.wanted import find_impact, render_wanted
 from tuchanka.manage.apply.steps.base import Work
 from tuchanka.migrations.servers.migration import Migration
 from tuchanka.stacks.pacemaker.render.helpers import AGENT, WATCH
-from tuchanka.topology.load import load
+from tuchanka.topology.load import load, parse
 from tuchanka.topology.types import Topology
 
 PROD = load(ROOT / "tests/servers.toml")
 COROSYNC, SBD = "/etc/corosync/corosync.conf", "/etc/default/sbd"
 KEY = "/etc/tuchanka/new.key"
+RESTARTS_SERVER = re.compile(
+    r"(restart|stop)\b[^;&|\n]* '?(pacemaker|corosync|sbd|patroni@\S*|postgres\S*)(\.service)?(\s|;|$)"
+)
 
 
 def plan_for(
-    *older: str, now: Topology = PROD, edited: str = "", secrets: Mapping[str, File] | None = None, **more: Any
+    *older: str,
+    applied: Topology = PROD,
+    now: Topology | None = None,
+    edited: str = "",
+    secrets: Mapping[str, File] | None = None,
+    **more: Any,
 ) -> Plan:
     """Return the plan for nodes on which revision 1 has written another version of these files."""
     differences, asked = [], {}
     for node in ("pg1", "pg2"):
-        files = render_wanted(node, PROD, [PROD], {}).files
+        files = render_wanted(node, applied, [applied], {}).files
         texts = {path: file.content + "# older\n" * (path in older) for path, file in files.items()}
         record = {path: digest(text) for path, text in texts.items()}
         texts |= {edited: "edited"} if edited else {}
@@ -47,7 +63,7 @@ def plan_for(
             )
             for path, file in files.items()
         }
-        wanted = render_wanted(node, now, [PROD], secrets or {})
+        wanted = render_wanted(node, now or applied, [applied], secrets or {})
         differences += compare_files(wanted, Observed(found, record, leftovers=more.get("leftovers", ())))
         asked[node] = tuple(filter(wanted.is_asked, wanted.usages))
     more.pop("leftovers", None)
@@ -75,6 +91,36 @@ def test_all_files_of_the_stack_together_cost_one_rolling_restart():
         "update programs pg1",
         "update programs pg2",
     ]
+
+
+@pytest.mark.parametrize("stack", ["pacemaker", "patroni"])
+def test_a_newer_version_restarts_no_server_that_its_plan_has_not_announced(stack: str):
+    """The case of cloudnative-pg#7727: the topology is unchanged, and only the tool is newer."""
+    topology = parse(add_keys(render_addresses("ab"), cluster=f'stack = "{stack}"\n'), "my.toml")
+    wanted = render_wanted("pg1", topology, [topology], {})
+    impacts = {path: find_impact(topology, "pg1", path) for path in wanted.files}
+    announcements = set()
+    for path in {impact: path for path, impact in impacts.items() if not impact.instance}.values():
+        plan = plan_for(path, applied=topology)
+        work = decide_steps(plan, topology, topology)
+        announcements.add(announced := words.predict_outages(plan, work.steps, topology).get("prod"))
+        has_restart = any(name.startswith(("restart", "stop")) for name in steps(work))
+        assert ("switchover" in (announced or "")) == has_restart, path
+        assert has_restart or not RESTARTS_SERVER.search(impacts[path].activation or ""), path
+    assert "no write downtime" in announcements
+    setting = Setting("wal_buffers", "512", "integer", "", "postmaster", "configuration file", "-1")
+    server = Server(False, 0, {setting.name: setting}, (Line("ours", setting.name, "512"),))
+    newer = (
+        WantedSettings(node, "shop", {setting.name: "1024"}, ({setting.name: "512"},), "ours")
+        for node in ("pg1", "pg2")
+    )
+    differences = (
+        replace(new, asked=False, outdated=True) for node in newer for new in compare_settings(node, server)
+    )
+    plan = Plan(differences=tuple(differences), primaries={"shop": "pg1"})
+    work = decide_steps(plan, topology, topology)
+    assert "pg2: restart the standby of shop" in [step.describe(topology) for step in work.steps]
+    assert "switchover" in words.predict_outages(plan, work.steps, topology)["prod"]
 
 
 def test_an_older_corosync_conf_does_not_block_a_change_of_the_timeouts():
