@@ -36,6 +36,7 @@ def test_a_standby_with_another_glibc_is_promoted_only_after_its_acceptance(trio
     assert trio.read_scores()["b"] == 1
     trio.crash("a")
     assert trio.change(fenced="a", promote="b") == {"promote b": 1}
+    assert trio.change(promote="b") == {"promote b": 1}, "a second attempt no longer waits for the lost primary"
     assert "collation version" in trio.read_reason("b")
     data = trio.servers["b"].data
     Path(f"{data}.other-collation").rename(f"{data}.accepted-collation")

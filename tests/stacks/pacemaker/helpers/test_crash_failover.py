@@ -162,6 +162,6 @@ def test_a_local_commit_after_much_unsent_wal_survives(trio: Trio, monkeypatch: 
     until(lambda: find_child(trio, "startup"), "the recovery")
     tail = connect_keepers(trio)
     until(lambda: consider_with_keepers(trio, tail), "the hand-over")
-    assert not switch_over(trio).exists()
-    assert trio.sql("b", "table kept") == [(1,)]
+    mark = switch_over(trio)
+    assert (trio.sql("b", "table kept"), mark.exists()) == ([(1,)], False)
     trio.wait_for_standbys("b", "a")
