@@ -24,7 +24,7 @@ def describe_fallback(key: str, stack: str, *, standby_s: float, primary_s: floa
         f"under {stack}, commits block for about {standby_s:.0f} s after the loss of the standby and "
         f"{primary_s:.0f} s after the loss of the primary; new commits are then on one node only"
     )
-    return Problem(key, what, "accept that, or add a third node and remove fallback", "warning")
+    return Problem(key, what, "accept that, or add a third node", "warning")
 
 
 def advise_synchronous(instance: Instance) -> str:
