@@ -7,7 +7,6 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from tuchanka.base.errors import DeadlineExceeded, MachineError, SwitchoverRefused
-from tuchanka.base.runner import Runner
 from tuchanka.base.sizes import size
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.operate import Switch
@@ -21,6 +20,7 @@ from tuchanka.manage.procedure.record import end_change
 from tuchanka.manage.procedure.tasks import Act, Procedure, Task, carry_out, hold_nothing, take_tasks
 from tuchanka.postgres.dependencies import compare_inventories, read_inventory
 from tuchanka.postgres.prewarm import PREWARM_S, prewarm
+from tuchanka.postgres.unlogged import describe_unlogged
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster
 
@@ -123,9 +123,9 @@ def describe_switchover(
 async def _check_target(deployment: Deployment, instance: Instance, switch: Switch, progress: Progress) -> None:
     """Refuse a target that lacks a dependency, warn of unlogged tables, and wait for the logical slots."""
     await _check_dependencies(deployment, instance, switch, progress)
-    if await _has_unlogged(deployment.machine(switch.source), instance):
+    if names := await describe_unlogged(deployment.machine(switch.source), instance.paths, instance.port):
         with progress.step("unlogged", instance.name) as note:
-            note("has unlogged tables or sequences, which are empty after the switchover")
+            note(f"these unlogged tables or sequences are empty after the switchover: {names}")
     if await find_endangered_slots(deployment, instance, switch.source, [switch.target]):
         with progress.step("slots", instance.name) as note:
             await wait_for_slots(deployment, instance, switch.source, [switch.target], note)
@@ -152,10 +152,3 @@ async def _check_dependencies(deployment: Deployment, instance: Instance, switch
     if target.unknown:
         with progress.step("dependencies", switch.target) as note:
             note(f"unknown: {target.unknown}")
-
-
-async def _has_unlogged(primary: Runner, instance: Instance) -> bool:
-    """Say whether an instance has an unlogged relation; each has an "init" fork, so no database is asked."""
-    folders = (f"{instance.paths.data}/{name}" for name in ("base", "pg_tblspc"))
-    forks = await primary.run(["find", "-L", *folders, "-name", "*_init", "-print", "-quit"], check=False)
-    return bool(forks.stdout)
