@@ -5,6 +5,7 @@ import io
 import pytest
 
 from tuchanka.ui.cli.apply import TerminalReviewer
+from tuchanka.ui.cli.options import Globals
 
 
 class Terminal(io.StringIO):
@@ -25,4 +26,4 @@ def test_without_the_option_only_an_answer_at_a_terminal_is_consent(
     monkeypatch: pytest.MonkeyPatch, stdin: io.StringIO, agreed: tuple[str, ...], measures: bool
 ):
     monkeypatch.setattr("sys.stdin", stdin)
-    assert TerminalReviewer(as_json=False, is_unattended=bool(agreed)).offer_measurement(["pg1"]) == measures
+    assert TerminalReviewer(Globals(), is_unattended=bool(agreed)).offer_measurement(["pg1"]) == measures

@@ -44,7 +44,7 @@ def accept_servers(
     call, options = call_of(context), settings(context)
     folder = new_folder(out, "acceptance")
     topology = check_disposable(call, cleans_up=clean_up)
-    reviewer = TerminalReviewer(options.json, is_unattended=True)
+    reviewer = TerminalReviewer(options, is_unattended=True)
     steps = [step.description for step in list_steps(call, reviewer, cleans_up=clean_up)]
     listing = "steps of the test" + "".join(f"\n  {number}. {step}" for number, step in enumerate(steps, 1))
     if dry_run:

@@ -18,9 +18,9 @@ from tuchanka.manage.apply.planning.replicas import list_skipped_replicas
 from tuchanka.manage.install.renewal import Renewable
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.operations import words
-from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.options import Globals, settings, worded
 from tuchanka.ui.cli.output import Agreed, confirm, show, show_json
-from tuchanka.ui.cli.plan import differences_data, plan_data, show_plan
+from tuchanka.ui.cli.plan import Diff, differences_data, plan_data, show_plan
 from tuchanka.ui.cli.progress import MaxRate
 
 
@@ -56,6 +56,7 @@ def apply(
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Only show the plan and validate the new files.")
     ] = False,
+    diff: Diff = False,
     _max_rate: MaxRate = None,
 ) -> None:
     """Apply the topology to a lab or to servers.
@@ -64,7 +65,7 @@ def apply(
 
     Example: [bold]tuchanka apply[/]
     """
-    output = _ApplyOutput(as_json=settings(context).json, is_unattended=bool(yes))
+    output = _ApplyOutput(settings(context), is_unattended=bool(yes), with_diffs=diff)
     applied = open_for_command(call_of(context), output).apply(
         confirm=yes or (),
         take_over=take_over,
@@ -86,13 +87,14 @@ def apply(
 class TerminalReviewer:
     """Prints the plans of ``apply``, and asks at the terminal. ``is_unattended``: ``--yes`` was given."""
 
-    as_json: bool
+    options: Globals
     is_unattended: bool
+    with_diffs: bool = False
 
     def show_plan(self, proposal: Proposal) -> None:
         """Print a plan; with ``--json`` on standard error."""
-        with redirect_stdout(sys.stderr if self.as_json else sys.stdout):
-            show_plan(proposal)
+        with redirect_stdout(sys.stderr if self.options.json else sys.stdout):
+            show_plan(proposal, self.options, with_diffs=self.with_diffs)
 
     def confirm_plan(self, proposal: Proposal, clusters: Sequence[str], confirmed: Sequence[str]) -> bool:
         """Have the user type each cluster name that ``--yes`` lacks, or raise; return whether one was asked for."""
@@ -109,14 +111,14 @@ class TerminalReviewer:
 
 
 class _ApplyOutput(Output):
-    def __init__(self, *, as_json: bool, is_unattended: bool) -> None:
-        self.as_json = as_json
-        self.reviewer = TerminalReviewer(as_json, is_unattended)
+    def __init__(self, options: Globals, *, is_unattended: bool, with_diffs: bool) -> None:
+        self.options = options
+        self.reviewer = TerminalReviewer(options, is_unattended, with_diffs)
 
     def show_applied(self, done: ApplyResult) -> None:
         """Print the result of ``apply``: each instance's outage, and the differences that remain."""
         left, gaps, outcome = done.left, done.gaps, done.outcome
-        if self.as_json:
+        if self.options.json:
             after = {
                 "applied": outcome is not None,
                 "left": differences_data(left),
@@ -138,12 +140,12 @@ class _ApplyOutput(Output):
                 how = "needs both nodes; run apply again when the pair is synchronous"
             if difference.kind in {"data", "trust"}:
                 how = "lost; run 'tuchanka restore NODE' for the nodes that are down, and then apply again"
-            show(Text(f"left as it is: {difference.where}: {difference.subject} ({how})"))
+            show(Text(f"left as it is: {difference.where}: {difference.subject} ({worded(self.options, how)})"))
         if outcome and outcome.plan.silent:
             show(f"applied, except on {', '.join(outcome.plan.silent)}: run apply again when all machines answer")
         elif outcome and (skipped := list_skipped_replicas(done.proposal.topology, done.proposal.plan)):
-            show(f"applied, except on {', '.join(skipped)}; run 'tuchanka plan' for the cause")
+            show(worded(self.options, f"applied, except on {', '.join(skipped)}; run 'tuchanka plan' for the cause"))
         elif outcome and (outcome.plan.bare or outcome.plan.migrations or outcome.plan.unseen):
-            show("applied; run 'tuchanka plan' to see what is left, or could not be compared")
+            show(worded(self.options, "applied; run 'tuchanka plan' to see what is left, or could not be compared"))
         elif outcome and not left:
             show("applied: the deployment now matches the topology")

@@ -1,7 +1,7 @@
 """``tuchanka plan``: what differs between a topology and its machines."""
 
 from collections.abc import Iterable
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import Annotated, Any
 
 import typer
@@ -18,17 +18,21 @@ from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.manage.apply import words
 from tuchanka.manage.apply.changes import read_changes
 from tuchanka.manage.apply.planning.model import Difference
+from tuchanka.manage.apply.summary import is_generated, summarize_differences
+from tuchanka.topology.remarks import counted
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import Globals, settings, worded
 from tuchanka.ui.cli.output import show, show_json
 
 STYLES = {"    ---": "dim", "    +++": "dim", "    @@": "dim", "    -": "red", "    +": "green", " ": "", "": "bold"}
 """By the beginning of a line."""
+Diff = Annotated[bool, typer.Option("--diff", help="Also show the diffs of the files that tuchanka generates.")]
 
 
 def plan(
     context: typer.Context,
     log: Annotated[bool, typer.Option("--log", help="Show the history of applied changes instead.")] = False,
+    diff: Diff = False,
 ) -> None:
     """Show how the deployment differs from the topology, and the steps of apply.
 
@@ -39,7 +43,7 @@ def plan(
     if log:
         _show_log(context)
         return
-    found = open_for_command(call_of(context), _PlanOutput(settings(context))).plan()
+    found = open_for_command(call_of(context), _PlanOutput(settings(context), diff)).plan()
     if not found.empty:
         raise typer.Exit(1)
     if found.not_compared:
@@ -49,12 +53,13 @@ def plan(
 @dataclass
 class _PlanOutput(Output):
     options: Globals
+    with_diffs: bool
 
     def show_plan(self, proposal: Proposal) -> None:
         if self.options.json:
             show_json(plan_data(proposal) | {"refusal": proposal.refusal or None})
             return
-        show_plan(proposal)
+        show_plan(proposal, self.options, with_diffs=self.with_diffs)
         if proposal.refusal and not proposal.plan.obstacles:
             show(Text(worded(self.options, f"apply would refuse: {proposal.refusal}")))
 
@@ -91,19 +96,45 @@ def differences_data(differences: Iterable[Difference]) -> list[dict[str, Any]]:
     return [{key: getattr(difference, key) for key in shown} for difference in differences]
 
 
-def show_plan(proposal: Proposal) -> None:
-    """Print the differences, the steps, and what clients would notice."""
-    found, steps, topology = proposal.plan, proposal.steps, proposal.topology
-    _show_lines(words.describe_plan(found, topology))
+def show_plan(proposal: Proposal, options: Globals, *, with_diffs: bool) -> None:
+    """Print a summary, the differences, the steps, and what clients would notice.
+
+    Generated files are only named, unless ``with_diffs``.
+    """
+    plan, steps, topology = proposal.plan, proposal.steps, proposal.topology
+    outages = [f"{cluster}: {outage}" for cluster, outage in words.predict_outages(plan, steps, topology).items()]
+    if steps or not plan.empty:
+        _show_lines((_summarize(proposal), *(f"  {outage}" for outage in outages), ""))
+    shown = plan if with_diffs else replace(plan, differences=summarize_differences(plan.differences))
+    lines = words.describe_plan(shown, topology)
+    _show_lines(line if line.startswith("    ") else worded(options, line) for line in lines)  # not inside a diff
+    if not with_diffs and any(map(is_generated, plan.differences)):
+        show("pass --diff to see the changes of generated files and keys\n")
     if steps:
         numbered = (f"  {number}. {step.describe(topology)}" for number, step in enumerate(steps, 1))
         _show_lines(("steps of apply", *numbered, ""))
     for line in proposal.plan.list_uncompared():
         show(Text(f"not compared: {line}", "yellow"))
-    for cluster, outage in words.predict_outages(found, steps, topology).items():
-        show(f"{cluster}: {outage}")
-    if found.empty and not steps:
+    for outage in outages:  # again, because apply asks for consent next
+        show(outage)
+    if plan.empty and not steps:
         show("nothing differs" + (" in what was compared" if proposal.plan.list_uncompared() else ""))
+
+
+def _summarize(proposal: Proposal) -> str:
+    """Return the first line of a plan that is not empty: how much has changed, and what ``apply`` would do."""
+    plan = proposal.plan
+    counts = {
+        "changed key": len(plan.keys),
+        "manual change": sum(difference.by_hand for difference in plan.differences),
+        "bare machine": len(plan.bare),
+        "warning": len(plan.warnings),
+    }
+    parts = [counted(count, noun) for noun, count in counts.items() if count]
+    summary = ", ".join(parts) or "the deployment differs from the topology"
+    if proposal.refusal or plan.obstacles:
+        return f"{summary}; apply can't proceed, see below"
+    return f"{summary}; apply takes {counted(len(proposal.steps), 'step')}" if proposal.steps else summary
 
 
 def _show_lines(lines: Iterable[str]) -> None:

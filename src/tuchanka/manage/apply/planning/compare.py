@@ -32,6 +32,7 @@ Each file has its own way of quoting, so the rest of the line goes with it. Coro
 
 
 UNWANTED = "is no longer wanted"
+FOREIGN = "exists, and was not written by tuchanka"
 
 
 def mask_secrets(line: str) -> str:
@@ -76,13 +77,14 @@ def _compare_file(wanted: Wanted, observed: Observed, path: str) -> Difference |
     if _is_same_file(file, actual):
         return None
     impact, secret, origin = wanted.usages[path], path in wanted.secrets, _find_origin(wanted, observed, path)
+    is_foreign = origin == "topology" and actual and observed.record and path not in observed.record
     return Difference(
         wanted.machine,
         "secret" if secret else "file",
         path,
         origin,
         impact.consequence,
-        tuple(map(mask_secrets, _describe_file_difference(file, actual))),
+        (*([FOREIGN] if is_foreign else []), *map(mask_secrets, _describe_file_difference(file, actual))),
         impact.instance,
         asked=wanted.is_asked(path),
         dormant=path.endswith("/postgresql.conf") or _find_unloaded_file(wanted, observed, path) is not None,
