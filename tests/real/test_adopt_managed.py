@@ -194,7 +194,7 @@ def test_reading_changes_nothing(bed: Bed) -> None:
         "metrics": "tuchanka_vip_nodes",
         "diagram --live": "<svg",
         "check": "warning",
-        "timing": "together",
+        "timing --all": "together",
         "plan": "nothing differs",
         "explain --since 1d": "promotion",
         "explain --since 0s": "no promotion",

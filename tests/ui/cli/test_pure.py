@@ -11,7 +11,10 @@ import pytest
 from tests.measure.analysis.forged import power_loss
 from tests.measure.analysis.transactions.played import operations
 from tests.ui.cli.conftest import Tuchanka, everything
+from tuchanka.base.errors import Problem
+from tuchanka.machines.providers.host import HostCheck
 from tuchanka.measure.events.history import to_json
+from tuchanka.topology.examples import locate_example
 from tuchanka.topology.load import default_text, load
 from tuchanka.trials.faults.catalogue import CATALOGUE
 
@@ -127,9 +130,20 @@ def test_timing(tuchanka: Tuchanka, tmp_path: Path):
     assert sum(printed["stock"]["freeze-postgres"].values()) > 4 * sum(
         printed["predicted"]["freeze-postgres"].values()
     )
-    assert "stock" in outcome.out
+    assert "stock" in tuchanka("timing", "--all").out
     broken = tuchanka("timing", "--topology", edited(tmp_path, "[timing]\n", f"[timing]\n{SLOW_FENCING}\n"))
     assert (broken.status, broken.err) == (1, "")
+    assert " is broken: " in broken.out.splitlines()[0]
+
+
+@pytest.mark.parametrize("example", ["servers", "patroni"])
+def test_timing_leads_with_the_outage_and_fits_a_screen(tuchanka: Tuchanka, example: str):
+    words = ("timing", "--topology", locate_example(example))
+    short = tuchanka(*words).out.splitlines()
+    seconds = json.loads(tuchanka(*words, "--json").out)["predicted_s"]
+    assert short[1].strip() == f"{seconds:.1f} s  the primary's server loses power"
+    assert sum(len(line) // 80 + 1 for line in short) < 24
+    assert tuchanka(*words, "--all").out.splitlines()[: len(short) - 1] == short[:-1]
 
 
 def test_render(tuchanka: Tuchanka, tmp_path: Path):
@@ -151,6 +165,21 @@ def test_render_into_what_is_no_folder(tuchanka: Tuchanka, tmp_path: Path):
     tuchanka("render", file).refused(2, str(file), code="directory-not-empty")
     tuchanka("render", file / "below").refused(2, str(file), code="file-unwritable")
     assert everything(tmp_path) == {"file": b"mine"}
+
+
+def test_doctor_leads_with_what_is_missing(tuchanka: Tuchanka, monkeypatch: pytest.MonkeyPatch):
+    checks = [HostCheck("ssh", True, "there", "logins", ""), HostCheck("ip", False, "no", "networks", "install it")]
+    monkeypatch.setattr("tuchanka.ui.cli.inspect.examine", lambda _: checks)
+    verdict, _, first, _ = tuchanka("doctor").out.splitlines()
+    assert (verdict, first.split()[:2]) == ("for labs, this host lacks: ip", ["lacks", "ip"])
+    checks.pop()
+    assert tuchanka("doctor").out.startswith("this host has all that labs need\n")
+
+
+def test_check_shows_errors_before_warnings(tuchanka: Tuchanka, monkeypatch: pytest.MonkeyPatch):
+    problems = (Problem("a", "is risky", "", severity="warning"), Problem("b", "is wrong", ""))
+    monkeypatch.setattr("tuchanka.ui.cli.inspect.check_topology", lambda _: problems)
+    assert [line.split(":")[0] for line in tuchanka("check").out.splitlines()[:2]] == ["error", "warning"]
 
 
 def test_fault_list(tuchanka: Tuchanka):

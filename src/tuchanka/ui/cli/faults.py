@@ -35,6 +35,7 @@ def fault_list(context: typer.Context) -> None:
     table = Table("fault", "family", "target", "providers", "effect")
     for fault in CATALOGUE.values():
         able = "\n".join(name for name, reason in reasons[fault.name].items() if not reason)
+        able = able if any(reasons[fault.name].values()) else "all"
         absent = reasons[fault.name][provider]
         does = Text.assemble(fault.does, *([("\nnot here: " + absent, "yellow")] if absent else []))
         table.add_row(fault.name, fault.family, fault.scope, able or "none", does)

@@ -1,6 +1,6 @@
 """Commands that only read: anyone may run them, and no machine is changed."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import asdict, replace
 from itertools import groupby
 from pathlib import Path
@@ -42,14 +42,26 @@ lazy from tuchanka.api.download import download_topology
 lazy from tuchanka.services.proxy.timing import count_endpoints
 lazy from tuchanka.trials.faults.catalogue import reactions
 
+COMMON_FAULTS = {
+    "power-off": "the primary's server loses power",
+    "cut-from-cluster": "the primary's server is cut off from the other servers",
+    "kill-postgres": "PostgreSQL crashes",
+    "freeze-postgres": "PostgreSQL hangs",
+    "data-disk-full": "the data disk is full",
+}
+
 
 def timing(
     context: typer.Context,
     live: Annotated[
         bool, typer.Option("--live", help="Ask the running servers, and predict their crash recovery.")
     ] = False,
+    show_all: Annotated[bool, typer.Option("--all", help="Also show every timeout, rule, phase and fault.")] = False,
 ) -> None:
-    """Show the timeouts, the rules that they must satisfy, and the predicted outage for each fault."""
+    """Predict the write outage after a fault, and check the rules between the timeouts.
+
+    The exit status is 1 if a rule is broken, or a failover can't be predicted.
+    """
     read = with_recorded_factors(load_topology(call_of(context))[0])
     sheets = [
         count_endpoints(restrict_sheet(sheet, read), read)
@@ -66,18 +78,16 @@ def timing(
         show_json(next(iter(data.values())) | {"clusters": data} | ({"crash_recovery": predicted} if live else {}))
     else:
         for sheet in sheets:
-            for table in tables(sheet):
-                show(table)
-            for line in sheet.margins:
-                show(line)
+            for summary_line in summarize(sheet):
+                show(summary_line)
             for name in sheet.clusters:
                 if any(instance.synchronous for instance in read.cluster(name).instances):
                     show(f"{name}: {describe_client_timeout(of_clients[name])}")
-            for node, why in sheet.no_failover.items():
-                show(Text(f"no failover after the loss of {node}: {why}", "bold red"))
-            for entry in sheet.unknown:
-                show(Text(f"no prediction: {entry}", "yellow"))
         _show_recoveries(recoveries)
+        for table in (table for sheet in sheets for table in tables(sheet)) if show_all else ():
+            show(table)
+        if not show_all:
+            show("pass --all for every timeout, rule, phase and fault")
     is_silent = any(None in copies.values() for copies in recoveries.values())
     if is_silent or any(
         sheet.no_failover or sheet.unknown or not all(result.holds for result in sheet.rules) for sheet in sheets
@@ -125,6 +135,27 @@ def _seconds(predictions: Mapping[str, Prediction]) -> dict[str, dict[str, float
     return {
         fault: {phase.name: phase.seconds for phase in prediction.phases} for fault, prediction in predictions.items()
     }
+
+
+def summarize(sheet: TimingSheet) -> Iterator[Text]:
+    """Yield the first lines of ``tuchanka timing``: what is wrong, the outages after common faults, and margins."""
+    clusters = ", ".join(sheet.clusters)
+    for node, why in sheet.no_failover.items():
+        yield Text(f"no failover after the loss of {node}: {why}", "bold red")
+    for entry in sheet.unknown:
+        yield Text(f"no prediction: {entry}", "yellow")
+    broken = [rule for rule in sheet.rules if not rule.holds]
+    for rule in broken:
+        yield Text(f"{clusters}: the rule '{rule.name}' is broken: {rule.text}; {rule.hint}", "bold red")
+    yield Text(f"{clusters}: {'predicted write outage with ' if sheet.predicted else ''}{sheet.title}", "bold")
+    if sheet.predicted:
+        longest = max(sheet.predicted, key=lambda fault: sheet.predicted[fault].seconds)
+        faults = COMMON_FAULTS | {longest: COMMON_FAULTS.get(longest, f"the longest of all faults: {longest}")}
+        for fault, words in faults.items():
+            if fault in sheet.predicted:
+                yield Text(f"  {sheet.predicted[fault].seconds:5.1f} s  {words}")
+    yield from map(Text, sheet.margins)
+    yield Text(f"{len(sheet.rules) - len(broken)} of {len(sheet.rules)} rules between the timeouts hold")
 
 
 def tables(sheet: TimingSheet) -> tuple[Table, ...]:
@@ -180,7 +211,8 @@ COLOURS = {"error": "bold red", "warning": "yellow"}
 def doctor(context: typer.Context) -> None:
     """Check this host's prerequisites for labs, and show how to install what is missing."""
     checks = examine(load_topology(call_of(context))[0].provider)
-    show_result(context, doctor_console.as_json(checks), doctor_console.as_table(checks))
+    verdict, table = doctor_console.summarize(checks), doctor_console.as_table(checks)
+    show_result(context, doctor_console.as_json(checks), verdict, table)
     if not all(check.ok for check in checks):
         raise typer.Exit(1)
 
@@ -231,12 +263,12 @@ def topology(
 
 
 def _download(context: typer.Context, host: str, ssh_config: Path | None) -> tuple[Topology, str]:
-    """Return the applied topology and its text; a file of ``--topology`` only says how to reach the host."""
+    """Return the applied topology and its text; the command's topology file only says how to reach the host."""
     if not SSH_HOST.fullmatch(host):
         hint = "pass NAME or USER@NAME, and set the port in ~/.ssh/config"
         raise InputError(f"{host!r} is not a valid host name", hint=hint, code="invalid-host-name")
     config = str(ssh_config.absolute()) if ssh_config else None
-    if settings(context).topology is not None:
+    if call_of(context).topology is not None:
         ssh = load_topology(call_of(context))[0].ssh
         host, config = ssh.hosts.get(host, host), config or ssh.config
     text = run(download_topology(host, config))
@@ -274,7 +306,7 @@ def check(
     if settings(context).json:
         show_json([_dump_problem(problem, read.source) for problem in problems])
     else:
-        for problem in problems:
+        for problem in sorted(problems, key=lambda problem: problem.severity != "error"):
             line = f"{problem.severity}: {read.source}: {problem}"
             show(Text(worded(settings(context), line), COLOURS[problem.severity]))
         numbers = (counted(len(errors), "error"), counted(len(problems) - len(errors), "warning"))
