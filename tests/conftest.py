@@ -6,6 +6,7 @@ machine has other things to do. ``scripts/check`` tries a few examples (``quick`
 """
 
 import gc
+import os
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -27,6 +28,10 @@ settings.register_profile("explore", ANY_PACE, max_examples=2000)
 settings.load_profile("same")
 
 ROOT = Path(__file__).parents[1]
+
+# No test may reach a developer's servers through that variable or ./my.toml, nor depend on how pytest was started.
+os.environ["TUCHANKA_TOPOLOGY"] = ""
+os.environ.pop("SUDO_COMMAND", None)
 
 
 gc.disable()  # what the collection of the tests makes stays to the end

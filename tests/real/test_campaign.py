@@ -69,7 +69,7 @@ def test_sigterm_heals_and_writes_every_report(disturbed: RealLab, tmp_path: Pat
     wait_for_cut(disturbed, running)
     running.process.send_signal(signal.SIGTERM)
     assert running.end() == 3
-    assert f"'tuchanka test --resume --out {out}'" in running.output
+    assert f"tuchanka test --resume --out {out} --lab " in running.output
     assert cut_off(disturbed) == []
     assert {"history.jsonl", "summary.json", "report.html", "junit.xml"} <= {file.name for file in out.iterdir()}
     (interrupted,) = trials(out)

@@ -86,7 +86,8 @@ def open_deployment(
 
     The arguments are the command line's ``--topology``, ``--lab`` and ``--without-majority``. The deployment need not
     exist yet, and no machine is contacted. ``on_event`` gets the events of all calls, in a worker thread. An
-    unreadable or invalid topology file raises ``InputError``.
+    unreadable or invalid topology file raises ``InputError``. Unlike the commands, this function reads neither
+    ``TUCHANKA_TOPOLOGY`` nor ``./my.toml`` by itself.
     """
     file, folder = (None if path is None else Path(path).absolute() for path in (topology, lab))
     deployment = Deployment(file, folder, on_event, without_majority)

@@ -141,7 +141,7 @@ def test_ctrl_c_writes_every_report_and_resuming_goes_on(tuchanka: Tuchanka, pla
     interrupted = tuchanka("test", "tuchanka2", "--fault", "power-off", "--rounds", 3, "--seed", 5, "--out", out)
     assert interrupted.status == 3
     assert interrupted.err.endswith(
-        f"tuchanka: interrupted; 'tuchanka test --resume --out {out}' continues the run\n"
+        f"tuchanka: interrupted; 'tuchanka test --resume --out {out} --lab {tmp_path / 'lab'}' continues the run\n"
     )
     assert {file.name for file in out.iterdir()} >= REPORTS
     assert len(json.loads((out / "summary.json").read_text())["trials"]) == 2

@@ -27,6 +27,7 @@ def test_the_commands_are_those_of_the_program() -> None:
     ("line", "found"),
     [
         ("res", {"restore"}),
+        ("--help-", {"--help-all"}),
         ("restore tuchanka2", {"tuchanka2a", "tuchanka2b"}),
         ("restore tuchanka2a --dry", {"--dry-run"}),
         ("test tuchanka1 tuchanka", {"tuchanka1", "tuchanka2", "tuchanka4"}),
@@ -46,6 +47,18 @@ def test_the_commands_are_those_of_the_program() -> None:
 )
 def test_what_can_come_next(line: str, found: set[str]) -> None:
     assert {*candidates(line.split(" "))} == found
+
+
+def test_names_come_from_the_default_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("TUCHANKA_TOPOLOGY")
+    Path("my.toml").write_text("[clusters.prod.instances.shop]\n")
+    assert {*candidates(["switchover", ""])} == {"shop"}
+    assert "shop" not in candidates(["--lab", str(tmp_path), "switchover", ""])
+    Path("my.toml").write_text("[clusters")
+    assert candidates(["switchover", ""]) == {}
+    monkeypatch.setenv("TUCHANKA_TOPOLOGY", THREE)
+    assert {*candidates(["cluster", "stop", ""])} == {"tuchanka3"}
 
 
 ASK = {

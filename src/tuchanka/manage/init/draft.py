@@ -29,6 +29,7 @@ class Choices:
     name: str
     instance: str
     passphrase_file: str
+    apply_command: str = "tuchanka apply"
     vip: str | None = None
     sites: str | None = None
     port: str | None = None

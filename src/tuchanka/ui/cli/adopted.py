@@ -1,5 +1,8 @@
 """Which instance ``measure`` and ``ready`` are about when a topology of servers is named, and its addresses."""
 
+import os
+import re
+
 import typer
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
@@ -13,14 +16,28 @@ lazy from tuchanka.topology.endpoint import find_endpoint
 lazy from tuchanka.topology.instance import Instance
 lazy from tuchanka.topology.links import find_client_address
 lazy from tuchanka.topology.types import Topology
+lazy from tuchanka.ui.cli.file_choice import find_usable_default_file
 
 
-def load_server_topology(context: typer.Context) -> Topology | None:
-    """Return the topology that the command line names, if it describes servers."""
-    if settings(context).topology is None:
+def load_server_topology(context: typer.Context, conninfo: str) -> Topology | None:
+    """Return the command's topology if it describes servers, or else ``None``.
+
+    The default file counts only if ``conninfo`` can mean nothing else, so that no write reaches servers by chance.
+    """
+    call = settings(context)
+    if not (call.topology or call.lab) and _asks_for_instance(call.command, conninfo):
+        call.topology = find_usable_default_file()
+    if call.topology is None:
         return None
     topology, _ = load_topology(call_of(context))
     return topology if topology.on_servers else None
+
+
+def _asks_for_instance(command: str, conninfo: str) -> bool:
+    """Return whether ``conninfo`` begins with a name, or ``ready`` has no server from it or from the environment."""
+    if conninfo:
+        return bool(re.fullmatch(r"[\w-]+( +[^= ].*)?", conninfo))
+    return command == "ready" and not os.environ.keys() & {"PGHOST", "PGHOSTADDR", "PGPORT", "PGSERVICE"}
 
 
 def choose_instance(topology: Topology, conninfo: str) -> tuple[Instance | None, str]:
@@ -46,11 +63,11 @@ def choose_instance(topology: Topology, conninfo: str) -> tuple[Instance | None,
 
 
 def with_topology(context: typer.Context, conninfo: str, nodes: list[str] | None) -> tuple[str, list[str] | None]:
-    """Complete ``conninfo`` and the ``--node`` values with an instance's addresses from ``--topology``.
+    """Complete ``conninfo`` and the ``--node`` values with an instance's addresses from the topology.
 
     Both are returned unchanged without a topology of servers, and get no addresses if ``conninfo`` names hosts.
     """
-    topology = load_server_topology(context)
+    topology = load_server_topology(context, conninfo)
     if topology is None:
         return conninfo, nodes
     instance, rest = choose_instance(topology, conninfo)

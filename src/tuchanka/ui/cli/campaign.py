@@ -118,7 +118,7 @@ def show_plan(context: typer.Context, topology: Topology, todo: Todo, done: Sequ
     number = "until the time is over" if endless else counted(len(trials), "trial")
     show(
         f"{number}, target {options.target}, seed {options.seed}, {parallel} at a time: "
-        f"about {format_duration(seconds)}\nto repeat: {todo.command}"
+        f"about {format_duration(seconds)}\nto repeat: {todo.command}{deployment_options(settings(context))}"
     )
 
 

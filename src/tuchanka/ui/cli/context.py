@@ -1,11 +1,11 @@
 """Connects a command to the API: its call, and the terminal as the call's frontend."""
 
 import os
+import shlex
 import shutil
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import AbstractContextManager
-from functools import partial
 from typing import Annotated
 
 import typer
@@ -13,9 +13,10 @@ import typer
 from tuchanka.api.call import Call, Frontend
 from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.ui.cli.options import settings, worded
+from tuchanka.ui.cli.options import Globals, list_deployment_words, settings, worded
 from tuchanka.ui.cli.output import sure
-lazy from tuchanka.ui.cli.lab_choice import choose_lab
+from tuchanka.ui.default_file import VARIABLE, read_variable
+lazy from tuchanka.ui.cli.file_choice import choose_deployment, is_implied
 lazy from tuchanka.ui.cli.progress import TerminalProgress
 
 Clusters = Annotated[list[str] | None, typer.Argument(help="The names of clusters.", show_default="all")]
@@ -25,9 +26,9 @@ Targets = Annotated[list[str] | None, typer.Argument(help="The names of clusters
 class TerminalFrontend(Frontend):
     """Prints on standard error, and asks at the terminal unless ``--yes`` was given."""
 
-    def __init__(self, *, yes: bool, reword: Callable[[str], str] = str) -> None:
-        """With ``yes``, confirmations are not asked for; ``reword`` adapts the commands that warnings suggest."""
-        self._yes, self._reword = yes, reword
+    def __init__(self, *, yes: bool, call: Globals | None = None) -> None:
+        """With ``yes``, confirmations are not asked for. The commands in warnings are adapted to the ``call``."""
+        self._yes, self._call = yes, call or Globals()
 
     def show_progress(self) -> AbstractContextManager[Progress]:
         """Return live progress lines for a ``with`` block."""
@@ -35,7 +36,7 @@ class TerminalFrontend(Frontend):
 
     def warn(self, text: str) -> None:
         """Print a warning."""
-        sys.stderr.write(f"tuchanka: warning: {self._reword(text)}\n")
+        sys.stderr.write(f"tuchanka: warning: {worded(self._call, text)}\n")
 
     def inform(self, text: str) -> None:
         """Print a line."""
@@ -46,26 +47,34 @@ class TerminalFrontend(Frontend):
         sure(action, yes=self._yes)
 
     def become_root(self, purpose: str) -> None:
-        """At a terminal, replace this process by the same command under sudo."""
+        """At a terminal, replace this process by the same command under sudo.
+
+        sudo drops ``TUCHANKA_TOPOLOGY``, so the new command gets options for the deployment that was chosen.
+        """
+        chosen = list_deployment_words(self._call) if self._call.is_chosen else []
         if sys.stdin.isatty() and sys.stderr.isatty() and shutil.which("sudo"):
             sys.stderr.write(f"tuchanka: {purpose} needs root: running sudo, which may ask for your password\n")
             sys.stderr.flush()
-            os.execvp("sudo", ["sudo", sys.executable, *sys.orig_argv[1:]])  # noqa: S606 - this very program
+            program = sys.orig_argv[1 : len(sys.orig_argv) - len(sys.argv) + 1]
+            os.execvp("sudo", ["sudo", sys.executable, *program, *chosen, *sys.argv[1:]])  # noqa: S606 - this program
+        elif chosen and read_variable():
+            self.warn(f"sudo does not pass {VARIABLE} on, so add {shlex.join(chosen)}")
 
 
 def call_of(context: typer.Context, *, yes: bool = False) -> Call:
     """Return the ``Call`` (global options and state) of this command for the API, set up to talk to the terminal.
 
-    ``yes`` answers its confirmations. The first use also chooses a default lab, and allows for slow machines.
+    ``yes`` answers its confirmations. The first use also chooses a default file or lab, and allows for slow machines.
     """
     call = settings(context)
     call.lock_name = context.info_name or ""
     is_first = not isinstance(call.frontend, TerminalFrontend)
     if yes or is_first:
-        call.frontend = TerminalFrontend(yes=yes, reword=partial(worded, call))
+        call.frontend = TerminalFrontend(yes=yes, call=call)
     if is_first:
         call.allow_slow_machines()
-        choose_lab(call, context.params)
+        call.is_implied = is_implied
+        choose_deployment(call, context.command_path.partition(" ")[2], context.params)
     return call
 
 

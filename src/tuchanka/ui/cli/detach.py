@@ -10,7 +10,7 @@ from tuchanka.api.opening import load_topology
 from tuchanka.base.errors import InputError
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
-from tuchanka.ui.cli.output import Agreed, confirm, show, show_json
+from tuchanka.ui.cli.output import Agreed, confirm, show, show_advice, show_json
 
 
 def detach(
@@ -62,7 +62,7 @@ def detach(
         show_json({"replica": replica, "address": address, **asdict(done)})
     elif done.detached and at:
         show(f"{replica} serves the rescued data at {address}")
-        show(f"'tuchanka restore {replica} --force' makes it a delayed replica again")
+        show_advice(context, f"'tuchanka restore {replica} --force' makes it a delayed replica again")
     elif done.detached:
         show(f"{replica} is detached: send the clients to {address}")
         show("it has no standby and no backups yet; see docs/how-to/disaster.md")

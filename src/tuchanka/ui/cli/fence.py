@@ -16,7 +16,7 @@ from tuchanka.cluster.logical_slots import find_slot_losses
 from tuchanka.manage.operations import fence as fencing
 from tuchanka.measure.events.journal import Fencing
 from tuchanka.ui.cli.context import call_of
-from tuchanka.ui.cli.options import Yes, settings
+from tuchanka.ui.cli.options import Yes, settings, worded
 from tuchanka.ui.cli.output import show, show_json, show_result, sure
 from tuchanka.ui.cli.progress import TerminalProgress
 from tuchanka.ui.tui.table import make_table
@@ -76,7 +76,7 @@ def _fence(context: typer.Context, deployment: Deployment, node: str, *, yes: bo
         context,
         {"node": node, "by": plan.by, "stopped": stopped, "fencing": _as_data(record)},
         _words(node, record, stopped),
-        f"run 'tuchanka restore {node}' to bring the node back",
+        worded(settings(context), f"run 'tuchanka restore {node}' to bring the node back"),
     )
     return stopped is None or bool(stopped)
 

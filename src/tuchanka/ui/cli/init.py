@@ -21,11 +21,11 @@ from tuchanka.manage.lint.topology import lint
 from tuchanka.topology import values
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology
+from tuchanka.ui.cli.file_choice import is_implied
 from tuchanka.ui.cli.options import Globals, SshConfig, called, deployment_options, settings, worded
 from tuchanka.ui.cli.output import show_json
 from tuchanka.ui.cli.progress import TerminalProgress
-
-DEFAULT_FILE = Path("my.toml")
+from tuchanka.ui.default_file import LOCAL_FILE, read_variable
 
 
 def init(
@@ -84,21 +84,22 @@ def init(
 
     The servers are only read, by SSH. No file is overwritten.
 
-    The topology goes to my.toml or the file of --topology, and the archive's passphrase to a file beside it,
-    which is added to .gitignore.
+    The topology goes to the file of --topology or TUCHANKA_TOPOLOGY, or else to my.toml. The archive's passphrase
+    goes to a file beside it, which is added to .gitignore.
 
     The exit status is 1 if a server has to be prepared before [bold]apply[/].
 
     Example: [bold]tuchanka init pg1 pg2 qw --instance shop --vip 10.0.0.100[/]
     """
     call = settings(context)
-    file = call.topology or DEFAULT_FILE
+    file = call.topology or read_variable() or LOCAL_FILE
     call.topology = None  # the commands that messages suggest can't read the file yet
     hosts = [_check_value(host, values.SshHost) for host in (primary, standby, witness)]
     choices = Choices(
         name=_check_value(name, values.TopologyName),
         instance=_check_value(instance, values.InstanceName),
         passphrase_file=locate_passphrase(file).name,
+        apply_command="tuchanka apply" if file.name == LOCAL_FILE.name else "tuchanka --topology FILE apply",
         vip=vip,
         sites=sites,
         port=port,
@@ -205,4 +206,4 @@ def _show_next_steps(call: Globals, file: Path, created: Sequence[Path], *, has_
     typer.echo(f"\nWrote {file} and {kept}{passphrase}. The servers are unchanged.")
     typer.echo(f"Keep a copy of {passphrase}: no backup can be restored without it.")
     typer.echo(f"{'Remove the obstacles' if has_obstacles else f'Review {file}'}, and then run:")
-    typer.echo(f"  {called()}{deployment_options(replace(call, topology=file))} apply")
+    typer.echo(f"  {called()}{deployment_options(replace(call, topology=file, is_implied=is_implied))} apply")

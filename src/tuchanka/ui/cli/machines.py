@@ -30,7 +30,7 @@ from tuchanka.trials.faults.injection import heal_all
 from tuchanka.trials.faults.marks import forget
 from tuchanka.ui.cli.context import Clusters, Targets, call_of
 from tuchanka.ui.cli.options import AcceptLoss, Yes, settings
-from tuchanka.ui.cli.output import show, show_json, show_result, sure
+from tuchanka.ui.cli.output import show, show_advice, show_json, show_result, sure
 from tuchanka.ui.cli.progress import TerminalProgress
 
 
@@ -86,7 +86,7 @@ def image(
             run(provider.make_image(note))  # virtual machines have disks made of it
     show(f"{', '.join(loaded)} {'saved in' if do == 'save' else 'loaded from'} {file}")
     if lacking:
-        show(f"{', '.join(lacking)} is not in the file: run 'tuchanka up' to build the missing image")
+        show_advice(context, f"{', '.join(lacking)} is not in the file: run 'tuchanka up' to build the missing image")
 
 
 def create(context: typer.Context, clusters: Clusters = None) -> None:

@@ -13,7 +13,6 @@ from types import ModuleType
 from typing import Annotated, Any
 
 import typer
-from typer._click.exceptions import NoArgsIsHelpError
 from typer.core import TyperGroup
 from typer.exceptions import Abort, Exit, TyperException
 from typer.main import get_command
@@ -106,7 +105,8 @@ def options(
     context: typer.Context,
     lab: Annotated[Path | None, typer.Option(help="The lab's state directory.", show_default="by lab name")] = None,
     topology: Annotated[
-        Path | None, typer.Option(help="The topology file; - is standard input.", show_default="built-in")
+        Path | None,
+        typer.Option(help="The topology file, in place of $TUCHANKA_TOPOLOGY or ./my.toml; - is standard input."),
     ] = None,
     as_json: Annotated[bool, typer.Option("--json", help="Print the result as JSON.")] = False,
     debug: Annotated[bool, typer.Option("--debug", help="Show each program that is run, and its output.")] = False,
@@ -203,6 +203,8 @@ def _outcome(arguments: list[str]) -> int:
     except TyperException as error:
         return _report_usage_error(error, arguments)
     except TuchankaError as error:
+        if error.code == "no-lab" and not (global_options.lab or global_options.topology):
+            error.hint += "; for servers, change to the directory of my.toml, or set TUCHANKA_TOPOLOGY"
         error.hint = worded(global_options, error.hint)
         return _say(error, arguments)
     except BrokenPipeError:
@@ -216,7 +218,7 @@ def _outcome(arguments: list[str]) -> int:
             arguments,
         )
     except (KeyboardInterrupt, Abort) as interrupt:
-        hint = str(interrupt) or "run the command again to continue"
+        hint = worded(global_options, str(interrupt)) or "run the command again to continue"
         sys.stderr.write(f"tuchanka: interrupted; {hint}\n")
         _print_json_error(TuchankaError("interrupted", hint=hint, code="interrupted"), arguments)
         return 3
@@ -226,10 +228,11 @@ def _outcome(arguments: list[str]) -> int:
 def _report_usage_error(error: TyperException, arguments: list[str]) -> int:
     """Print a parser's error, and return its exit status; a group without a command first lists its commands."""
     what = error.format_message().rstrip(".")
-    if isinstance(error, NoArgsIsHelpError):
+    context = getattr(error, "ctx", None)
+    if context and error.format_message() == context.get_help():
         typer.echo(error.format_message())
         what = "a command is missing"
-    command = getattr(getattr(error, "ctx", None), "command_path", None) or "tuchanka"
+    command = context.command_path if context else "tuchanka"
     option = "--help-all" if command == "tuchanka" else "--help"
     return _say(InputError(what, hint=f"see '{command} {option}'"), arguments)
 

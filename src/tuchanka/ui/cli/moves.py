@@ -26,7 +26,7 @@ from tuchanka.manage.operations import move as moving
 from tuchanka.topology.remarks import counted
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.operations import LoseSlots
-from tuchanka.ui.cli.options import Yes, settings
+from tuchanka.ui.cli.options import Yes, settings, worded
 from tuchanka.ui.cli.output import dump_state, show, show_json, show_result, sure
 from tuchanka.ui.cli.progress import TerminalProgress
 from tuchanka.ui.tui.table import make_table
@@ -61,7 +61,7 @@ def move_plan(
         table = make_table("", "where", "what", "what to do")
         table.title, table.title_justify = f"{what} → {to}", "left"
         for point in points:
-            table.add_row(SIGNS[point.weight], point.where, point.what, point.hint)
+            table.add_row(SIGNS[point.weight], point.where, point.what, worded(settings(context), point.hint))
         show(table)
     if any(point.weight == "no" for point in points):
         raise typer.Exit(1)

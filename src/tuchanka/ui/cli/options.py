@@ -4,6 +4,7 @@ import re
 import shlex
 import shutil
 import sys
+from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
@@ -32,9 +33,15 @@ SshConfig = Annotated[
 
 @dataclass
 class Globals(Call):
-    """The call of a command, with the options that precede the command's name."""
+    """The call of a command, with the options that precede the command's name.
+
+    ``is_chosen``: no option has named the deployment, and there is a default topology file. ``is_implied`` tells
+    whether the user's next command would take a topology file by itself.
+    """
 
     json: bool = False
+    is_chosen: bool = False
+    is_implied: Callable[[Path], bool] = lambda _: False
     ends_process: bool = True
 
 
@@ -49,16 +56,23 @@ def called() -> str:
 
 
 def deployment_options(ours: Globals) -> str:
-    """Return the global options that select the same deployment, each preceded by a space."""
-    named = (("--lab", ours.lab), ("--topology", ours.topology))
-    return "".join(f" {name} {shlex.quote(str(value))}" for name, value in named if value is not None)
+    """Return the options that the user's next command needs for the same deployment, each preceded by a space."""
+    if ours.topology and not ours.lab and ours.is_implied(ours.topology):
+        return ""
+    return "".join(f" {shlex.quote(word)}" for word in list_deployment_words(ours))
+
+
+def list_deployment_words(call: Call) -> list[str]:
+    """Return the call's ``--lab`` and ``--topology`` with their values, as the words of a command line."""
+    named = (("--lab", call.lab), ("--topology", call.topology))
+    return [word for name, value in named if value is not None for word in (name, str(value))]
 
 
 def worded(ours: Globals, text: str) -> str:
     """Adapt a message to this invocation, so that the commands which it suggests in single quotes can be pasted.
 
-    They get the program's path and the ``--lab`` and ``--topology`` of ``ours``; those that an adopted cluster lacks
-    are rewritten. References to ``docs/`` get the manual's location.
+    They get the program's path and any ``--lab`` and ``--topology`` that they need; those that an adopted cluster
+    lacks are rewritten. References to ``docs/`` get the manual's location.
     """
 
     def complete(found: re.Match[str]) -> str:

@@ -19,7 +19,7 @@ from rich.text import Text
 
 from tuchanka.base.errors import InputError
 from tuchanka.base.findings import Finding
-from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.options import settings, worded
 lazy from tuchanka.measure.events.history import FILE
 
 READABLE = 20
@@ -128,6 +128,11 @@ def show(what: RenderableType) -> None:
     if not console.is_terminal:
         console.width = PIPE_COLUMNS
     console.print(fitted(what, console), soft_wrap=isinstance(what, str | Text))
+
+
+def show_advice(context: typer.Context, line: str) -> None:
+    """Print a line that suggests commands, with the options that those need for this deployment."""
+    show(Text(worded(settings(context), line)))
 
 
 def show_json(value: Any) -> None:

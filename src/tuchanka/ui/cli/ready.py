@@ -13,6 +13,7 @@ from tuchanka.measure.session.ready import Readiness, Standby
 from tuchanka.postgres.crash_recovery import HEADING
 from tuchanka.ui.cli.adopted import load_server_topology
 from tuchanka.ui.cli.measure import CONNINFO, as_node
+from tuchanka.ui.cli.options import settings, worded
 from tuchanka.ui.cli.output import dump_state, show_result
 lazy from tuchanka.ui.cli.ready_servers import check_servers
 
@@ -31,12 +32,13 @@ def ready(
     the privileges to check.
     """
     nodes = tuple(map(as_node, node or ()))
-    if topology := load_server_topology(context):
+    if topology := load_server_topology(context, conninfo):
         readiness = check_servers(context, topology, conninfo, nodes)
     else:
         target = Target.of(conninfo)
         readiness = asyncio.run(look(nodes or target.every()))
-    show_result(context, {**dump_state(readiness), "ready": readiness.holds}, *lines(readiness))
+    text = (worded(settings(context), line) for line in lines(readiness))
+    show_result(context, {**dump_state(readiness), "ready": readiness.holds}, *text)
     if not readiness.holds:
         raise typer.Exit(1)
 

@@ -12,7 +12,7 @@ from tuchanka.base.waiting import together
 from tuchanka.cluster.replicas.keepers import read_reports
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
-from tuchanka.ui.cli.output import show, show_json
+from tuchanka.ui.cli.output import show, show_advice, show_json
 from tuchanka.ui.tui.table import make_table
 
 
@@ -38,6 +38,6 @@ def replicas(context: typer.Context) -> None:
         show(table if reports else "the topology has no replica; see docs/how-to/replicas.md")
         for report in wrong:
             remedy = f" ('tuchanka restore {report.replica}')" * (report.state == "waiting")
-            show(Text(f"{report.instance} on {report.replica}: {report.reason}{remedy}"))
+            show_advice(context, f"{report.instance} on {report.replica}: {report.reason}{remedy}")
     if wrong:
         raise typer.Exit(1)

@@ -20,7 +20,7 @@ from tuchanka.manage.operations.reboot import refuse_without_spare_vote
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.operations import LoseSlots, words
 from tuchanka.ui.cli.options import settings
-from tuchanka.ui.cli.output import show, show_json
+from tuchanka.ui.cli.output import show, show_advice, show_json
 from tuchanka.ui.cli.progress import TerminalProgress
 
 
@@ -65,7 +65,7 @@ def update(
         _show_update(cluster, planned, gaps, dry_run=dry_run)
         for name in due:
             command = f"update {cluster} --reboot" if deployment.topology.is_replica(name) else f"reboot {name}"
-            show(f"{name} needs a reboot: run 'tuchanka {command}'")
+            show_advice(context, f"{name} needs a reboot: run 'tuchanka {command}'")
         for name in skipped:
             show(f"the witness {name} was skipped: pass --witness to update it")
     if any(gap.lost for gap in gaps.values()):

@@ -19,7 +19,7 @@ from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.moves import show_comparison
 from tuchanka.ui.cli.operations import words
 from tuchanka.ui.cli.options import Yes, settings
-from tuchanka.ui.cli.output import show, show_json, show_result, sure
+from tuchanka.ui.cli.output import show, show_advice, show_json, show_result, sure
 from tuchanka.ui.cli.progress import MaxRate, TerminalProgress
 
 NO_WAY_BACK = (
@@ -115,7 +115,8 @@ def _online(context: typer.Context, deployment: Deployment, request: UpgradeRequ
     else:
         show(f"{name}: PostgreSQL {request.to} serves, {took} s" + (f", {words(gap)}" if gap else ""))
         show_comparison(handed.rows, handed.differences)
-        show(f"  to revert: 'tuchanka move back {name}'; to remove the old version: 'tuchanka move finish {name}'")
+        ways = f"to revert: 'tuchanka move back {name}'; to remove the old version: 'tuchanka move finish {name}'"
+        show_advice(context, f"  {ways}")
         _remind(request)
     if handed.differences or (gap is not None and gap.lost):
         raise typer.Exit(1)

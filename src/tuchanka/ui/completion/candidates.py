@@ -7,6 +7,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from tuchanka.ui.default_file import find_default_file
+
 HERE = Path(__file__).parent
 COMMANDS = HERE / "commands.json"
 """Every command with its options and arguments, made from the program by a test."""
@@ -57,10 +59,14 @@ def _values(kind: str, before: Sequence[str]) -> dict[str, str]:
 
 
 def _topology(before: Sequence[str]) -> dict[str, Any]:
-    """Return the topology that the command would be about, as it is written."""
+    """Return the topology that the command would be about, as it is written; nothing if it is not valid TOML."""
     named = {name: before[index + 1] for index, name in enumerate(before[:-1]) if name in {"--topology", "--lab"}}
-    file = Path(named.get("--topology") or Path(named.get("--lab", LABS / "tuchanka")) / "topology.toml")
-    return tomllib.loads((file if os.access(file, os.R_OK) else BUILT_IN).read_text(encoding="utf-8"))
+    stored = Path(named.get("--lab", LABS / "tuchanka")) / "topology.toml"
+    file = Path(named.get("--topology") or ("--lab" not in named and find_default_file()) or stored)
+    try:
+        return tomllib.loads((file if os.access(file, os.R_OK) else BUILT_IN).read_text(encoding="utf-8"))
+    except OSError, ValueError:
+        return {}
 
 
 def _names(topology: Mapping[str, Any]) -> Iterator[tuple[set[str], str, str]]:

@@ -58,7 +58,7 @@ def order(cluster: str, old: Timing, begun: Sequence[Timing], new: Timing) -> tu
     if under_way and new == old:
         return _find_safe_order(cluster, old, under_way.pop())[::-1]
     if under_way - {new}:
-        hint = "run that apply again, or revert it with 'tuchanka apply' without --topology"
+        hint = "run that apply again, or revert it with 'tuchanka apply --revert'"
         what = "a change to other timeouts or helpers is unfinished"
         raise DeploymentError(what, where=cluster, hint=hint, code="change-unfinished")
     return _find_safe_order(cluster, old, new)
