@@ -50,7 +50,8 @@ def lab(
     with new_lab() as made:
         builder = RealLab(made.folder, install(PREVIOUS_RELEASE, folder)) if is_released else made
         builder.run("--topology", str(folder / "t.toml"), "up", seconds=UP_S)
-        made.run("psql", "shop", "--", "-c", "create user app password 'app'", "-c", "create database app owner app")
+        (folder / "app.sql").write_text("create user app password 'app'; create database app owner app;")
+        made.run("psql", "shop", "--", "-v", "ON_ERROR_STOP=1", "-f", str(folder / "app.sql"))
         subprocess.run(as_client(made, "pgbench", "-iq", "-h", PROXIES["proxy1"]), check=True)
         if is_released:
             made.run("status")

@@ -1,7 +1,6 @@
 """Commands for who wants to get to a database: uri, psql."""
 
 import os
-import subprocess
 from dataclasses import replace
 from typing import Annotated
 
@@ -11,7 +10,6 @@ from tuchanka.api.call import Call
 from tuchanka.api.opening import load_topology, locate_lab, open_as_deployed
 from tuchanka.api.running import run
 from tuchanka.base.errors import InputError
-from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.base.system_paths import PATHS
 from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.folder import StateFolder
@@ -29,6 +27,7 @@ from tuchanka.topology.types import Topology
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show_json
+lazy from tuchanka.ui.cli.psql_files import read_invocation, run_among_files
 
 Instance = Annotated[str, typer.Argument(help="The name of an instance.")]
 TLS_ADVICE = {
@@ -153,24 +152,16 @@ def psql(
 ) -> None:
     """Run psql on an instance's primary, as the superuser.
 
-    Example: [bold]tuchanka psql shop -- -c 'select now()'[/]
+    The files of psql's -f, -o and -L are on this computer, and may have 100 MB; redirect larger files with < and >.
+    A script can read further files by a relative path. Any other path is the primary's.
+
+    Example: [bold]tuchanka psql shop -- -f schema.sql -c 'select now()'[/]
     """
+    words = arguments or []
+    invocation = read_invocation(words[1:] if words[:1] == ["--"] else words)
     deployment = open_as_deployed(call_of(context))
     cluster = deployment.topology.cluster_with_instance(instance)
     chosen = cluster.instance(instance)
     node = deployment.machine(run(find_primary_node(deployment, cluster, chosen)))
-    words = (arguments or [])[1:] if (arguments or [])[:1] == ["--"] else arguments or []
-    command = [
-        *AS_POSTGRES.split(),
-        "env",
-        "-C",
-        "/",
-        f"HOME={PATHS.home}",
-        "psql",
-        "-p",
-        str(chosen.port),
-        *words,
-    ]
-    environment = {**ENVIRONMENT, "TERM": os.environ.get("TERM", "dumb")}
-    status = subprocess.run(run(node.command(command)), env=environment, check=False).returncode
-    raise typer.Exit(status if status >= 0 else 128 - status)
+    command = [*AS_POSTGRES.split(), "env", f"HOME={PATHS.home}", "psql", "-p", str(chosen.port)]
+    raise typer.Exit(run_among_files(node, command, invocation))
