@@ -18,8 +18,8 @@ from tuchanka.manage.operations import update as rolling_update
 from tuchanka.manage.operations.outage import Gap
 from tuchanka.manage.operations.reboot import refuse_without_spare_vote
 from tuchanka.ui.cli.context import call_of
-from tuchanka.ui.cli.operations import LoseSlots, words
-from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.operations import words
+from tuchanka.ui.cli.options import AcceptLoss, settings
 from tuchanka.ui.cli.output import show, show_advice, show_json
 from tuchanka.ui.cli.progress import TerminalProgress
 
@@ -30,7 +30,7 @@ def update(
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only list the packages of each node.")] = False,
     reboot: Annotated[bool, typer.Option("--reboot", help="Reboot each machine after updating it.")] = False,
     witness: Annotated[bool, typer.Option("--witness", help="Also update the witness, after the nodes.")] = False,
-    yes: LoseSlots = False,
+    yes: AcceptLoss = False,
 ) -> None:
     """Update a cluster's packages node by node, the primary last, and then its replicas.
 
@@ -93,7 +93,7 @@ def reboot(
     context: typer.Context,
     node: Annotated[str, typer.Argument(help="A node, or the witness.")],
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check that a reboot is safe now.")] = False,
-    yes: LoseSlots = False,
+    yes: AcceptLoss = False,
 ) -> None:
     """Reboot a node while the other nodes serve, and wait until it has rejoined.
 
