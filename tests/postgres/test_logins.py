@@ -13,6 +13,7 @@ from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.steps.servers import ConfigureServer
 from tuchanka.postgres.logins import Login, is_refused
+from tuchanka.postgres.proxy_access import find_proxy_rules
 from tuchanka.postgres.proxy_rules import GSS, PLAIN, TLS
 from tuchanka.postgres.single_server import read_rules
 from tuchanka.topology.load import parse
@@ -47,6 +48,27 @@ def test_privileged_roles_log_in_from_the_clients_network_only_with_a_key(role: 
     assert is_admitted("", role, "10.77.0.12") == (role != "postgres")
     assert is_admitted("privileged_clients = true", role, CLIENT)
     assert is_admitted(f'hba = ["host all {role} {CLIENT}/32 scram-sha-256"]', role, CLIENT)
+
+
+@pytest.mark.parametrize("role", ["postgres", "replicator"])
+@pytest.mark.parametrize("fields", ["all all 10.77.0.0 255.255.255.0", "shop /.* all", '\\"shop\\" @users,app all'])
+def test_a_line_of_the_topology_admits_a_privileged_role_only_by_its_name(role: str, fields: str):
+    line = f'"hostssl {fields} md5"'
+    assert is_admitted(f"client_networks = []\nhba = [{line}]", "app", CLIENT)
+    assert not is_admitted(f"hba = [{line}]", role, CLIENT)
+    assert is_admitted(f'hba = ["host all {role},+dba all md5", {line}]', role, CLIENT)
+    assert is_admitted(f"privileged_clients = true\nclient_networks = []\nhba = [{line}]", role, CLIENT)
+
+
+def test_a_later_line_that_names_postgres_admits_it_only_from_its_own_network():
+    keys = 'hba = ["host all all 10.77.0.0/24 md5", "host all postgres 10.1.0.0/16 md5"]'
+    assert (is_admitted(keys, "postgres", CLIENT), is_admitted(keys, "postgres", "10.1.0.5")) == (False, True)
+
+
+def test_a_proxy_without_pooling_can_enforce_a_line_for_all_users():
+    topology = parse(f'{SERVERS}proxy.machines = ["qw"]\nhba = ["host all all 10.1.0.0/16 scram-sha-256"]', "t")
+    rules = find_proxy_rules(topology, topology.clusters[0].instances[0])
+    assert (rules.breaches, rules.refusals) == ((), ())
 
 
 def test_a_move_logs_in_from_any_node_whatever_the_rules():

@@ -78,8 +78,9 @@ def test_drivers_take_the_printed_strings_and_refuse_another_ca(bed: ProxyBed, n
         assert "certifica" in answer.lower() or "PKIX" in answer, (driver, answer)
 
 
-def test_plaintext_and_the_superuser_are_refused_on_every_path(bed: ProxyBed):
-    bed.start()
+@pytest.mark.parametrize("keys", ["", 'hba = ["host all all all scram-sha-256"]'], ids=["default", "generic hba"])
+def test_plaintext_and_the_superuser_are_refused_on_every_path(bed: ProxyBed, keys: str):
+    bed.start(parse(ROUTED + keys, "t"))
     for port, more in ((5432, {"host": NODES["pg1"]}), *((port, {}) for port in PORTS)):
         assert can_query(port, **more)
         assert not can_query(port, sslmode="disable", **more)

@@ -26,7 +26,7 @@ def find_role_problem(instance: Instance, endpoint: Endpoint, role: str) -> str 
     if role == "postgres" and endpoint.is_pooled:
         return "PgBouncer admits no superuser"
     if role == "postgres" and not (instance.privileged_clients or instance.data_from):
-        return "postgres can't log in over TCP, unless a line in hba admits it"
+        return "postgres can't log in over TCP, unless a line in hba names it"
     return None
 
 

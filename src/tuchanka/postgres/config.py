@@ -13,7 +13,12 @@ from tuchanka.postgres import log_files, tls
 from tuchanka.postgres.database_rules import render_database_rules
 from tuchanka.postgres.hba import split_local_rules
 from tuchanka.postgres.logical_slots import TIMEOUT_OVERRIDES, derive_sync_settings
-from tuchanka.postgres.privileged_logins import list_node_roles, render_machine_rules, render_refusals
+from tuchanka.postgres.privileged_logins import (
+    list_node_roles,
+    render_machine_rules,
+    render_refusals,
+    render_topology_rules,
+)
 from tuchanka.postgres.proxy_access import render_server_rules
 from tuchanka.postgres.sizing import is_english, sized_settings
 from tuchanka.services import registry
@@ -118,8 +123,8 @@ def instance_files(
             vips=instance.vips,
             others=[member for member in members if member.name != node],
             services=registry.hba(topology, cluster, instance, node),
-            rules=instance.hba,
             database_rules=[*render_database_rules(topology, instance)],
+            rules=[*render_topology_rules(instance)],
             subnets=list_trusted_subnets(topology),
             networks=networks,
             inherited=hba,

@@ -1,9 +1,11 @@
 """The rules of pg_hba.conf that keep ``postgres`` and the cluster's own roles from the clients' networks. Pure."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from tuchanka.node.proxy.names import CHECK_ROLE, LOOKUP_ROLE
 from tuchanka.postgres import rewind
+from tuchanka.postgres.hba import UNRESOLVED, has_address_and_method, parse_quoted_rule, parse_rule
 from tuchanka.topology.endpoint import list_trusted_subnets
 from tuchanka.topology.instance import Instance, Vip
 from tuchanka.topology.links import list_addresses
@@ -50,3 +52,24 @@ def render_refusals(instance: Instance) -> Iterator[str]:
     if not instance.privileged_clients:
         yield "host all postgres all reject"
         yield f"host all {','.join(list_cluster_logins(instance))} all reject"
+
+
+def render_topology_rules(instance: Instance) -> Iterator[str]:
+    """Yield the lines of the key ``hba``, so that they admit postgres and tuchanka's roles only by their names.
+
+    Lines that reject those roles precede a line for all users, a group, a pattern or a file. There are none with
+    ``privileged_clients``, or on a taken-over server, whose own rules follow.
+    """
+    is_open = instance.privileged_clients or instance.data_from or instance.inherited
+    roles = set() if is_open else {"postgres", *list_cluster_logins(instance)}
+    users = [parse_rule(line).users for line in instance.hba]
+    for index, line in enumerate(instance.hba):
+        is_generic = any(user == "all" or UNRESOLVED.fullmatch(user) for user in users[index])
+        if is_generic and has_address_and_method(line) and (rule := parse_quoted_rule(line)).method != ("reject",):
+            # A proxy can enforce a refusal only if it holds for every address.
+            if unnamed := roles.difference(*users[index:]):
+                yield f"host all,replication {','.join(sorted(unnamed))} all reject"
+                roles -= unnamed
+            if named_later := frozenset(roles - users[index]):
+                yield replace(rule, users=named_later, method=("reject",)).format(rule.address)
+        yield line

@@ -7,7 +7,7 @@ from tuchanka.node.proxy.names import CHECK_ROLE, LOOKUP_ROLE
 from tuchanka.postgres import tls
 from tuchanka.postgres.database_rules import render_database_rules
 from tuchanka.postgres.hba import parse_rule
-from tuchanka.postgres.privileged_logins import render_refusals
+from tuchanka.postgres.privileged_logins import render_refusals, render_topology_rules
 from tuchanka.postgres.proxy_rules import PHYSICAL, PLAIN, TLS, Clients, ProxyRules, derive_rules
 from tuchanka.services import registry
 from tuchanka.services.base import expand_networks
@@ -26,7 +26,7 @@ def list_client_rules(topology: Topology, instance: Instance) -> tuple[str, ...]
     return (
         *_list_service_rules(topology, instance, instance.home, for_standbys=False),
         *(["hostnossl all,replication all all reject"] if instance.ssl == "required" else []),
-        *instance.hba,
+        *render_topology_rules(instance),
         *(instance.inherited.hba if instance.inherited else ()),
         *render_refusals(instance),
         *render_database_rules(topology, instance),

@@ -182,7 +182,7 @@ class Instance:
         bool,
         Key(
             "whether `postgres` and the cluster's own roles may log in from `client_networks`; by default, and "
-            "unless `hba` admits them, those roles log in only from its machines, and `postgres` not over TCP",
+            "unless `hba` names them, those roles log in only from its machines, and `postgres` not over TCP",
             default=None,
             change="in place",
         ),
