@@ -56,7 +56,7 @@ def test_each_standby_vip_is_on_a_standby_of_its_own(whole: ManyLab) -> None:
 
 def test_a_commit_waits_for_the_other_site_first(whole: ManyLab) -> None:
     copies = {copy["node"]: copy["sync_state"] for copy in whole.instance_state("krogan4")["copies"]}
-    assert copies == {"tuchanka4a": None, "tuchanka4b": "potential", "tuchanka4c": "sync", "tuchanka4d": "potential"}
+    assert copies == {"tuchanka4a": None, "tuchanka4b": "async", "tuchanka4c": "sync", "tuchanka4d": "potential"}
 
 
 @pytest.mark.parametrize("node", ["tuchanka1a", "tuchanka1b"])

@@ -20,10 +20,11 @@ Code = Literal[
     "no-primary", "no-synchronous-standby", "pair-alone", "pair-unready", "pair-waiting", "slot-at-risk",
     "two-primaries", "vip", "writes-down", "writes-unknown",
     # A copy
-    "address", "alone", "behind", "boot", "certificate", "closed", "commits", "configuration", "copy-silent", "data",
-    "delayed", "dependency", "disk", "diverged", "file", "library", "lost", "memory", "network", "node",
-    "not-streaming", "other-server", "password", "paused", "query", "quorum", "read-only", "refused", "room", "score",
-    "settings", "slot", "sorting", "stopped", "unknown", "wal", "wraparound", "writes-outside", "wrong-role",
+    "address", "alone", "awaits-nodes", "behind", "boot", "certificate", "closed", "commits", "configuration",
+    "copy-silent", "data", "delayed", "dependency", "disk", "diverged", "file", "library", "lost", "memory",
+    "network", "node", "not-streaming", "other-server", "password", "paused", "query", "quorum", "read-only",
+    "refused", "room", "score", "settings", "slot", "sorting", "stopped", "unknown", "wal", "wraparound",
+    "writes-outside", "wrong-role",
     # A copy, with an alarm that ``counts`` the code
     "archive", "backup", "checksum", "drift", "durability", "expiry", "freeze", "replica", "vacuum",
 ]

@@ -18,7 +18,7 @@ BLOCKERS = ("node-pending", "no-quorum", "fencing-blocked", "node-unclean", "mai
 """The codes of what keeps a cluster from starting anything. In each of these lists, the likeliest cause is first."""
 OF_PRIMARY = (
     *("cluster-stopped", "state-unknown", *BLOCKERS, "other-server", "copy-silent", "wrong-role", "constraint"),
-    *("alone", "behind", "pair-waiting", "resource-failed", "needs-administrator", "no-coordinator"),
+    *("awaits-nodes", "alone", "behind", "pair-waiting", "resource-failed", "needs-administrator", "no-coordinator"),
     *("node-off", "node-silent", "node-stopped", "node-standby", "node-offline"),
 )
 OF_VIP = (*BLOCKERS, "constraint", "resource-failed")

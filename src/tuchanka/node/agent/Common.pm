@@ -39,6 +39,7 @@ our ( $AID_STAMP, $HUNG_STAMP ) = map { "$SOCKETS/$RESOURCE.first-aid$_" } '', '
 our $RUN = $ENV{TUCHANKA_RUN} // '/run/tuchanka';
 our ( $LOCK_FILE, $PERMIT, $SUCCESSORS, $ALONE_MARK, $SLOTS_STAMP, $UNIT_FAILED, $SWITCHOVER_NOTE, $QUIET_MARK ) =
     map { "$RUN/$RESOURCE.$_" } qw(lock permit successors alone slots unit-failed switchover switchover.quiet);
+our $AWAITED_MARK  = "$RUN/$INSTANCE.awaited";
 our $SCORES_STAMP  = "$RUN/$RESOURCE.scores";
 our $FAILOVER_NOTE = "$RUN/$RESOURCE.crash-failover";
 our $DIVERGED_MARK = "$RUN/$RESOURCE.diverged";
@@ -46,6 +47,7 @@ our $SEAL_MARK     = "$RUN/sealed-$INSTANCE";
 our $SEAL_OFFER    = "$RUN/$INSTANCE.offered";
 our $CIB_FILE      = $ENV{TUCHANKA_CIB} // '/var/lib/pacemaker/cib/cib.xml';
 our $PRIMARY_CONF  = ( $ENV{TUCHANKA_FOLLOWING}     // '/run/tuchanka-' ) . "$INSTANCE.primary.conf";
+our $STANDBYS_CONF = ( $ENV{TUCHANKA_FOLLOWING}     // '/run/tuchanka-' ) . "$INSTANCE.standbys.conf";
 our $IDENTITY_FILE = ( $ENV{TUCHANKA_IDENTITIES}    // '/var/lib/tuchanka/identity' ) . "/$INSTANCE";
 our $STORAGE_NOTE  = ( $ENV{TUCHANKA_REJOIN}        // '/var/lib/tuchanka/rejoin' ) . '/storage-failed';
 our $REFUSAL_NOTE  = ( $ENV{TUCHANKA_LAST_RECORDS}  // '/var/lib/tuchanka/last-record' ) . "/$INSTANCE";
@@ -53,6 +55,7 @@ our $SOLE_MARK     = ( $ENV{TUCHANKA_PAIR_KEPT}     // '/var/lib/tuchanka/pair' 
 our $PAIR_SETTINGS = ( $ENV{TUCHANKA_PAIR_SETTINGS} // '/etc/tuchanka/pair' ) . "/$INSTANCE.json";
 our $PAIR_RUN      = $ENV{TUCHANKA_PAIR_RUN} // '/run/tuchanka-pair';
 our $BEST_STANDBY  = 1000;    # a score; scores.pl lists the others
+our $OVERRIDE_SCORE = 100_000;    # by which an administrator accepts a loss of commits
 my $NICE = -10;
 
 sub import {

@@ -41,16 +41,29 @@ sub publish_position {
 
 sub clear_position { return read_attribute( $ATTRIBUTE, $NODE ) && system make_attribute_command( $ATTRIBUTE, $NODE ), '--delete' }
 
-# Returns why this copy may not be promoted, or nothing.
+# Returns why this copy may not be promoted, or nothing. With a rule of failover_quorum.pl, that file decides whether enough
+# copies have taken part, and a copy without a position counts as missing.
 sub check_promotion {
+    my ($quorum_rule) = @_;
     return 'only Pacemaker can hold the election that a promotion needs' if !is_among( $NODE, list_nodes('promote') );
-    my @rivals = list_rivals() or return;
+    return if is_among( $NODE, list_nodes('promoted') );
+    my @rivals = list_rivals();
+    return if !@rivals && !$quorum_rule;
     my ( $winner, @best ) = ( $NODE, find_position() );
-    return 'the end of its WAL is unknown' if !@best;
+    if ( @rivals && !@best ) {
+        set_score( $NODE, -1 ) if $quorum_rule;    # or Pacemaker would repeat the promotion as a recovery in place
+        return 'the end of its WAL is unknown';
+    }
+    my @present = ($NODE);
     for my $rival (@rivals) {
-        my @position = wait_for_position($rival) or return "$rival may have more WAL, and has not reported its position";
+        my @position = wait_for_position($rival);
+        return "$rival may have more WAL, and has not reported its position" if !@position && !$quorum_rule;
+        next if !@position;
+        push @present, $rival;
         ( $winner, @best ) = ( $rival, @position ) if ( $position[0] <=> $best[0] || $position[1] <=> $best[1] ) > 0;
     }
+    my $objection = $quorum_rule && FailoverQuorum::check_election( $quorum_rule, \@best, @present );
+    return $objection if $objection;
     return if $winner eq $NODE;
     set_score( $NODE,   1 );
     set_score( $winner, $BEST_STANDBY );

@@ -14,8 +14,6 @@ use strict;
 use warnings;
 use Common;
 
-my $OVERRIDE_SCORE = 100_000;
-
 my $POSITION = q{greatest( pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn() ) - '0/0'};
 my ( $LEAST_BYTES, $MOST_BYTES ) = ( 112, 176 );    # a checkpoint record, and the same with the header of a page that it crosses
 

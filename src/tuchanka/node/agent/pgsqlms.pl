@@ -17,6 +17,7 @@ use Common;
 my %SETTINGS  = read_settings();
 my %COPIES    = split /[:,]/, $SETTINGS{"COPIES_$INSTANCE"} // '';    # Corosync's node ID => node
 my %ADDRESSES = split /[:,]/, $SETTINGS{"SLOTS_$INSTANCE"}  // '';    # node => address
+my %SITES     = split /[:,]/, $SETTINGS{"SITES_$INSTANCE"}  // '';    # node => site
 my $VIP       = $SETTINGS{"PRIMARY_ADDRESS_$INSTANCE"};
 my $ACTION    = $ARGV[0] // '';
 my $RECURS    = $ACTION eq 'monitor' && !!read_meta('interval');
@@ -100,15 +101,21 @@ sub promote_server {
     return $failure if $failure;
     my $objection = -e $COLLATION_MARK && load_parts('collation') && Collation::check_promotion();
     return report_failure( $ERR_GENERIC, $objection ) if $objection;
+    my $quorum_rule = read_quorum_rule();
     if ( !$has_all_wal ) {
         my $reason = $has_last_record && LastRecord::check_promotion();
-        $reason ||= Election::check_promotion()        if !( $is_pair && Pair::is_sole() );
-        $reason ||= LastRecord::check_replay()         if $has_last_record;
+        $reason ||= Election::check_promotion($quorum_rule) if !( $is_pair && Pair::is_sole() );
+        $reason ||= LastRecord::check_replay()              if $has_last_record;
         return report_failure( $ERR_GENERIC, $reason ) if $reason;
     }
+    $objection = $quorum_rule && FailoverQuorum::reset_voters($quorum_rule);
+    return report_failure( $ERR_GENERIC, $objection ) if $objection;
     Pair::allow_promotion() if $is_pair;
     return Postmaster::promote();
 }
+
+# Returns the rule of a synchronous instance with three or more copies, and a false value for any other instance.
+sub read_quorum_rule { return keys %COPIES > 2 && load_parts('failover_quorum') && FailoverQuorum::read_rule() }
 
 # The promotion's own checkpoint is spread over minutes. Until it ends, a crash replays all WAL since the standby's last
 # restartpoint. The clients reconnect first, and so does a pair's standby: during an immediate checkpoint, the checkpointer
@@ -170,6 +177,8 @@ sub notify {
     begin_action();
     my ( $kind, $promotes ) = ( read_notification(), read_meta('notify_operation') eq 'promote' );
     flush_vip_neighbour() if $promotes;
+    FailoverQuorum::end_wait() if $kind eq 'post-start' && -e $AWAITED_MARK && load_parts('failover_quorum');
+    update_standbys()          if $kind eq 'pre-stop'   && stays_primary();
     my $may_switch = $has_last_record && ( $promotes || $kind eq 'pre-demote' );
     return $OK if $may_switch && load_parts('switchover') && Switchover::handle_notification();
     return $OK if !$promotes || $kind eq 'pre-promote' && is_among( $NODE, list_nodes('promote') );
@@ -221,6 +230,7 @@ sub monitor {
     replace_file( $PERMIT, $permit );
     Collation::update( $status == $RUNNING_PRIMARY, scalar is_streaming() ) if load_parts('collation');
     unlink $STREAM_FIRST       if -e $STREAM_FIRST && is_streaming();
+    unlink $AWAITED_MARK       if -e $AWAITED_MARK && is_streaming();
     Server::mark_standby()     if $status == $OK;
     Server::permit_archiving() if $status == $RUNNING_PRIMARY && is_promoted_role();
     Server::note_successors()  if $status == $RUNNING_PRIMARY;
@@ -233,8 +243,16 @@ sub is_running_primary { return find_postmaster() && !Server::is_standby() }
 
 sub observe_server {
     my $status = Server::find_status($RECURS);
+    update_standbys() if $status == $RUNNING_PRIMARY && is_promoted_role();
     Scores::update( $MAX_LAG, Collation::list_differing_nodes() ) if $status == $RUNNING_PRIMARY && load_parts(qw(scores collation));
     return $status;
+}
+
+sub stays_primary { return is_among( $NODE, list_nodes('promoted') ) && !is_among( $NODE, list_nodes('demote'), list_nodes('stop') ) }
+
+sub update_standbys {
+    my $quorum_rule = read_quorum_rule() or return;
+    return FailoverQuorum::update_standbys( $quorum_rule, %SITES );
 }
 
 sub validate { load_parts('validation'); return Validation::validate() }

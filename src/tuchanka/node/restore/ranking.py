@@ -141,7 +141,7 @@ class Ranking:
     """The result for one instance: the node with the ``best`` copy, and the nodes whose copies are ``stale``.
 
     ``is_parted``: two copies have been primaries, or WAL is reset or lost, so no LSN says which is newer.
-    ``loss`` describes the acknowledged commits of a pair that may be lost. ``is_disputed``: a pair's marks and data
+    ``loss`` describes the acknowledged commits that may be lost. ``is_disputed``: a pair's marks and data
     disagree. ``can_resume``: the best copy is a sealed primary, and the other copy can follow it without a restore.
     """
 
@@ -155,7 +155,7 @@ class Ranking:
     can_resume: bool = False
 
     def refuse_loss(self, cluster: str) -> None:
-        """Raise ``RestoreRefused`` if the best copy of a pair may lack acknowledged commits."""
+        """Raise ``RestoreRefused`` if the best copy may lack acknowledged commits."""
         if self.loss:
             remedy = "compare the copies" if self.is_disputed else "bring that copy back"
             hint = f"{remedy}, or run 'tuchanka restore {cluster} --force'"
@@ -250,6 +250,23 @@ def _describe_loss(copies: Mapping[str, Found], best: str, disputes: Mapping[str
         return f"{lost} {fate}; promoting {best} may lose every commit since {best} was promoted outside the cluster"
     position = position_text(first.reached[1]) + (first.written and f" (written at {first.written})")
     return f"{lost} {fate}; promoting {best} loses every commit after WAL position {position}"
+
+
+def describe_missing_quorum(copies: Mapping[str, Found], best: str, confirming: int) -> str:
+    """Say what promoting ``best`` may lose if each commit has waited for ``confirming`` standbys; empty if nothing.
+
+    Such a commit is on ``confirming + 1`` copies, so it is at risk if that many are unreachable or have no data.
+    Without an unreachable node, there is no copy to wait for.
+    """
+    missing = [node for node, copy in copies.items() if copy.data is None]
+    if len(missing) <= confirming or not any(copy.away for copy in copies.values()):
+        return ""
+    first = copies[best]
+    position = position_text(first.reached[1]) + (first.written and f" (written at {first.written})")
+    return (
+        f"acknowledged commits may exist only on {' and '.join(missing)}; "
+        f"promoting {best} loses every commit after WAL position {position}"
+    )
 
 
 def find_lost_copy(copies: Mapping[str, Found], best: str) -> str:

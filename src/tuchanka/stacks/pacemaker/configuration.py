@@ -193,9 +193,10 @@ class PacemakerConfiguration:
 
     def server_settings(self, cluster: Cluster, instance: Instance) -> Mapping[str, str | None]:
         """Return the PostgreSQL parameters that the cluster software sets at run time, each mapped to ``None``."""
-        if helpers.is_told_primary(cluster, instance):
-            return {"primary_conninfo": None}
-        return {"synchronous_standby_names": None} if instance.is_pair else {}
+        names = ["primary_conninfo"] if helpers.is_told_primary(cluster, instance) else []
+        if instance.is_pair or helpers.needs_failover_quorum(instance):
+            names.append("synchronous_standby_names")
+        return dict.fromkeys(names)
 
     def order_parts(self, cluster: str, was: Topology, begun: Sequence[Topology], now: Topology) -> tuple[Part, ...]:
         """Return a safe order in which to change the CIB, Corosync and the nodes' files from ``was`` to ``now``.

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from tuchanka.base.errors import Problem
+from tuchanka.stacks.pacemaker.render.helpers import needs_failover_quorum
 from tuchanka.stacks.pacemaker.timing.derive import timing_of, timing_with_exact_watchdogs, unfenced
 from tuchanka.stacks.pacemaker.timing.predict import predict_lost_standby_s, predict_power_off
 from tuchanka.stacks.pacemaker.timing.rules import LEVELS, PAIR_RULES, least_fencing_ms, rules
@@ -96,6 +97,10 @@ def lint_instances(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[
     limited = (instance_key(c, instance) for c in clusters for instance in c.instances if instance.max_lag_bytes)
     for key in limited if topology.helpers.stock else ():
         yield Problem(f"{key}.max_lag", "requires tuchanka's resource agent", "remove max_lag or helpers.stock")
+    unguarded = (instance_key(c, i) for c in clusters if not c.found for i in c.instances if needs_failover_quorum(i))
+    for key in unguarded if topology.helpers.stock else ():
+        what = "PAF promotes a standby even if the standbys that confirmed the last commits are lost with the primary"
+        yield Problem(f"{key}.synchronous", what, "accept that loss, or remove helpers.stock", "warning")
     if topology.helpers.stock and topology.archive is not None:
         what = (
             "PAF elects the standby that has received the most WAL by streaming, and would overlook WAL from "

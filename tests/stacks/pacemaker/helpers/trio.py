@@ -1,4 +1,4 @@
-"""Three real servers, which only their resource agents start and stop. The test takes the place of the scheduler.
+"""Three or more real servers, which only their resource agents start and stop. The test acts as the scheduler.
 
 The scores are in a CIB file, which Pacemaker's own tools edit. The tools that need a daemon are imitated.
 """
@@ -29,8 +29,9 @@ NODES = "abc"
 TOOLS = {
     **dict.fromkeys(("logger", "journalctl", "corosync-cpgtool"), ""),
     "systemctl": '[ "$1" != show ] || cat "$TRIO/unit"',
-    "corosync-cmapctl": "printf 'runtime.members.%s.status\\n' 1 2 3",
-    "crm_node": 'case $1 in -n | --name) echo "$OCF_RESKEY_CRM_meta_on_node";; *) echo a b c;; esac',
+    "corosync-cmapctl": "printf 'runtime.members.%s.status\\n' 1 2 3 4 5 6",
+    "corosync-quorumtool": 'test -e "$TRIO/inquorate" || echo "Quorate: Yes"',
+    "crm_node": 'case $1 in -n | --name) echo "$OCF_RESKEY_CRM_meta_on_node";; *) cat "$TRIO/members";; esac',
     "crm_resource": "echo true",
     "pacemakerd": "echo Pacemaker 2.1.5",
     "crm_master": 'exec crm_attribute --name master-db --node "$OCF_RESKEY_CRM_meta_on_node" "$@"',
@@ -54,22 +55,24 @@ SETTINGS = "".join(
 
 
 class Trio:
-    """The nodes a, b and c; those in ``with_paf`` run the packaged PAF."""
+    """Nodes with one letter as their name; those in ``with_paf`` run the packaged PAF."""
 
-    def __init__(self, home: Path, with_paf: str) -> None:
+    def __init__(self, home: Path, with_paf: str, nodes: str = NODES) -> None:
         assert PROGRAMS is not None
+        self.nodes = nodes
         self.home, self.with_paf, self.parameters = home, with_paf, dict[str, str]()
         self.agent, self.roles = install_agent(home / "agent"), dict[str, str]()
-        for name in ("bin", *NODES):
+        for name in ("bin", *nodes):
             (home / name).mkdir()
-        self.servers = {node: Server(home / node, PROGRAMS) for node in NODES}
+        self.servers = {node: Server(home / node, PROGRAMS) for node in nodes}
         for name, script in TOOLS.items():
             (home / "bin" / name).write_text(f"#!/bin/sh\n{script}\n")
             (home / "bin" / name).chmod(0o755)
-        nodes = "".join(f'<node id="{number}" uname="{node}"/>' for number, node in enumerate(NODES, 1))
+        elements = "".join(f'<node id="{number}" uname="{node}"/>' for number, node in enumerate(nodes, 1))
         empty = subprocess.check_output(["/usr/sbin/cibadmin", "--empty"], text=True)
-        (home / "cib.xml").write_text(empty.replace("<nodes/>", f"<nodes>{nodes}</nodes>"))
+        (home / "cib.xml").write_text(empty.replace("<nodes/>", f"<nodes>{elements}</nodes>"))
         (home / "unit").touch()
+        (home / "members").write_text(" ".join(nodes))
         self.configure_agent()
 
     def configure_agent(self, *lines: str) -> None:
@@ -91,7 +94,7 @@ class Trio:
         for node, server in self.servers.items():
             if server is not first:
                 subprocess.run(["cp", "-a", first.data, server.data], check=True)
-            others = ",".join(str(self.home / other) for other in NODES if other != node)
+            others = ",".join(str(self.home / other) for other in self.nodes if other != node)
             server.port = first.port
             (server.data / "postgresql.conf").write_text(
                 f"port = {server.port}\nlisten_addresses = ''\nunix_socket_directories = '{server.folder}'\n"
@@ -113,7 +116,7 @@ class Trio:
         meta |= {"on_node": node, "timeout": "600000", "notify": "true", "master_max": "1", "promoted_max": "1"}
         given = {"pghost": server.folder, "pgport": server.port, "pgdata": server.data, "bindir": PROGRAMS}
         given |= {"crm_feature_set": "3.16.2", "CRM_meta_interval": "0", **self.parameters}
-        places = ("RUN", "LAST_RECORDS", "IDENTITIES", "REJOIN", "PAIR_SETTINGS", "PAIR_KEPT", "TCP")
+        places = ("RUN", "LAST_RECORDS", "IDENTITIES", "REJOIN", "PAIR_SETTINGS", "PAIR_KEPT", "TCP", "FOLLOWING")
         environment = {
             **{f"OCF_RESKEY_{name}": value for name, value in given.items()},
             **{f"OCF_RESKEY_CRM_meta_{name}": value for name, value in meta.items()},
@@ -140,7 +143,7 @@ class Trio:
     def change(self, *, fenced: str = "", **operations: str) -> dict[str, int]:
         """Run a transition with its notifications, and return the actions that failed."""
         lists = {
-            role: [node for node in NODES if self.roles.get(node) == role] for role in ("promoted", "unpromoted")
+            role: [node for node in self.nodes if self.roles.get(node) == role] for role in ("promoted", "unpromoted")
         }
         lists |= {"master": lists["promoted"], "slave": lists["unpromoted"], "inactive": []}
         lists["active"] = lists["promoted"] + lists["unpromoted"]
@@ -151,7 +154,7 @@ class Trio:
         self.roles |= dict.fromkeys(fenced, "")
         for operation in filter(lists.get, results):
             for action in (f"pre-{operation}", operation, f"post-{operation}"):
-                nodes = lists[operation] if action == operation else filter(self.roles.get, NODES)
+                nodes = lists[operation] if action == operation else filter(self.roles.get, self.nodes)
                 for node in (node for node in nodes if node not in fenced):
                     if status := self.run(node, action, **meta):
                         return {f"{action} {node}": status}
@@ -189,23 +192,23 @@ class Trio:
 
 
 @contextmanager
-def start_trio(with_paf: str = "") -> Iterator[Trio]:
+def start_trio(with_paf: str = "", nodes: str = NODES) -> Iterator[Trio]:
     """Yield a cluster whose primary is a."""
     home = Path(tempfile.mkdtemp(prefix="tuchanka-pg-"))
     home.chmod(0o755)
-    trio = Trio(home, with_paf)
+    trio = Trio(home, with_paf, nodes)
     try:
         trio.create_data()
-        assert trio.change(start=NODES) == {}, (home / "a/log").read_text()
+        assert trio.change(start=nodes) == {}, (home / "a/log").read_text()
         assert trio.read_scores() == {"a": 1}
         assert trio.change(promote="a") == {}, (home / "a/log").read_text()
         trio.sql("a", "checkpoint")
-        trio.wait_for_standbys("a", "bc")
+        trio.wait_for_standbys("a", nodes[1:])
         yield trio
-        for node in sorted({*NODES} - {*with_paf}):
+        for node in sorted({*nodes} - {*with_paf}):
             assert not re.findall(r".* at \S+ line \d+.*", (home / node / "log").read_text()), "Perl has warned"
     finally:
-        for node in NODES:
+        for node in nodes:
             if (lock := home / node / "run/db.lock").exists():  # a start may be running in the background
                 subprocess.run(["flock", lock, "true"], check=True, timeout=HANGS_S)
             trio.crash(node)

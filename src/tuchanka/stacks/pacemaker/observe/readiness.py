@@ -85,7 +85,8 @@ class Inspected(readiness.Inspected):
     the time of its change. ``unit`` is one of systemd's that starts the server when the node boots. ``places`` is
     what is wrong where else a takeover writes. ``removes``: logind removes the server's shared memory. ``strange``
     are floating addresses in whose network the node is not. ``lacks_last``: the agent has refused to promote the
-    copy without the last WAL of a primary that was stopped cleanly, or because it ``has_damaged_wal``.
+    copy without the last WAL of a primary that was stopped cleanly, or because it ``has_damaged_wal``. It has
+    refused without the ``awaited`` nodes, because they may have the only copies of acknowledged commits.
     """
 
     logins: Mapping[str, str] = field(default_factory=dict)
@@ -98,6 +99,7 @@ class Inspected(readiness.Inspected):
     strange: tuple[str, ...] = ()
     lacks_last: bool = False
     has_damaged_wal: bool = False
+    awaited: tuple[str, ...] = ()
 
 
 def sections(cluster: Cluster, node: str) -> dict[str, str]:
@@ -125,7 +127,7 @@ def _list_instance_sections(cluster: Cluster, instance: Instance, node: str) -> 
     user = f'" user=${{prefix}}{REPLICATOR} passfile={locate_pgpass("${prefix}")}"'
     ask = f"{AS_POSTGRES} env '{format_environment()}' {instance.paths.programs}/psql -XAtqw -c '\\q'"
     tls = f'"$([ ! -e {trust_file(instance.name)} ] || echo "{verifying(instance.name)}")"'
-    alone = f"{HELPERS_RUN}/{instance.name}.alone"
+    alone, awaited = (f"{HELPERS_RUN}/{instance.name}.{mark}" for mark in ("alone", "awaited"))
 
     def render_login_probe(address: str) -> str:
         """Return the shell command that tries a replication login at a peer, or only its port if adopted."""
@@ -150,6 +152,7 @@ def _list_instance_sections(cluster: Cluster, instance: Instance, node: str) -> 
         'ip -oneline route get "$one" 2>&1 | grep -qE " via |unreachable" && echo "$one"; done',
         f"lacks {instance.name}": f"ls {LAST_RECORDS}/{instance.name} && cat {LAST_RECORDS}/{instance.name}",
         f"unseen {instance.name}": f"test ! -e {alone} || cat {alone}",
+        f"awaited {instance.name}": f"test ! -e {awaited} || cat {awaited}",
     }
 
 
@@ -162,6 +165,7 @@ def read_inspected(shown: Mapping[str, str]) -> dict[str, Inspected]:
             logins=_read_login_errors(shown, name),
             role_prefix=ROLE_PREFIX if is_prefixed else "",
             unseen=shown.get(f"unseen {name}", "").strip(),
+            awaited=tuple(shown.get(f"awaited {name}", "").split()),
             lacks_last=bool(shown.get(f"lacks {name}")),
             has_damaged_wal=bool(DAMAGE_NOTE.search(shown.get(f"lacks {name}", ""))),
             corosync=shown.get("corosync", ""),
@@ -210,6 +214,12 @@ def _explain_withheld_promotion(instance: InstanceState, copy: Copy, inspection:
     if instance.is_primary_unknown:
         return
     if copy.role != "standby" or not isinstance(copy, PacemakerCopy) or (copy.score or 0) >= 0:
+        return
+    if inspection.awaited:
+        nodes = " and ".join(inspection.awaited)
+        template = "bring those nodes back, or run {} to see what is lost without them"
+        says = f"is not promoted: acknowledged commits may exist only on {nodes}"
+        yield Finding("awaits-nodes", says, *advise(template, "tuchanka", "restore", "CLUSTER"))
         return
     if inspection.facts and inspection.facts.sorts and not (inspection.lacks_last or inspection.has_damaged_wal):
         hint = f"bring the primary's node back, or rename DATA{OTHER_COLLATION} to DATA{ACCEPTED_COLLATION}"

@@ -37,7 +37,15 @@ from tuchanka.stacks.pacemaker.observe import readiness
 from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES
 from tuchanka.stacks.pacemaker.observe.nodes import report_script, report_sections
 from tuchanka.stacks.pacemaker.render.fencing import fencing_files
-from tuchanka.stacks.pacemaker.render.helpers import FOLLOWING, UNITS, is_told_primary, render_helper_files, slot_name
+from tuchanka.stacks.pacemaker.render.helpers import (
+    FOLLOWING,
+    STANDBYS,
+    UNITS,
+    is_told_primary,
+    needs_failover_quorum,
+    render_helper_files,
+    slot_name,
+)
 from tuchanka.stacks.pacemaker.render.pairs import render_pair_files
 from tuchanka.stacks.pacemaker.render.rejoin import count_needed_standbys, render_rejoin_files
 from tuchanka.stacks.pacemaker.render.role_checks import render_role_check_files
@@ -305,6 +313,8 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
     for instance in cluster.instances:
         if machine in instance.nodes:
             overrides = PairFiles(instance.name).names if instance.is_pair else ""
+            if has_helpers and needs_failover_quorum(instance):
+                overrides = STANDBYS.format(instance.name)
             following = FOLLOWING.format(instance.name) if is_told_primary(cluster, instance) else ""
             files |= instance_files(
                 *(topology, cluster, instance, machine, timeouts),

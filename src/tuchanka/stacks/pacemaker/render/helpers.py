@@ -21,10 +21,13 @@ PARTS = (
     *("Common.pm", "metadata.xml", "validation.pl", "identity.pl", "server.pl", "postmaster.pl", "supervision.pl"),
     *("scores.pl", "election.pl", "switchover.pl", "last_record.pl", "own_unit.pl", "follow_primary.pl"),
     *("first_aid.pl", "storage_progress.pl", "read_wal.pl", "wal_slots.pl", "received_wal.pl", "collation.pl"),
+    "failover_quorum.pl",
 )
 """The files beside the agent, which it loads."""
 FOLLOWING = "/run/tuchanka-{}.primary.conf"
 """The file in which follow_primary.pl names an instance's primary."""
+STANDBYS = "/run/tuchanka-{}.standbys.conf"
+"""The file in which failover_quorum.pl lists the standbys that may confirm an instance's commits."""
 CAUGHT_UP = f"{FOLDER}/caught-up"
 SETTINGS = "/etc/tuchanka/helpers.conf"
 WATCH = "/usr/local/sbin/pacemaker-watch"
@@ -71,6 +74,11 @@ def slot_name(node: str) -> str:
 def is_told_primary(cluster: Cluster, instance: Instance) -> bool:
     """Say whether the resource agent gives the standbys the primary's address: they have no VIP and several peers."""
     return not can_follow_vip(cluster, instance) and len(instance.nodes) > 2
+
+
+def needs_failover_quorum(instance: Instance) -> bool:
+    """Say whether a failover must count the missing copies: commits wait for some of several standbys."""
+    return instance.synchronous is not None and len(instance.nodes) > 2
 
 
 def render_helper_files(cluster: Cluster, timing: Timing, *, is_adopted: bool = False) -> dict[str, File]:
@@ -121,6 +129,9 @@ def _format_settings(cluster: Cluster, timing: Timing, *, is_adopted: bool) -> I
         yield f"COPIES_{instance.name}={','.join(copies)}"
     for instance in by_name:
         yield f"SLOTS_{instance.name}={','.join(f'{node}:{cluster.node(node).address}' for node in instance.nodes)}"
+    for instance in filter(needs_failover_quorum, by_name):
+        if instance.synchronous and instance.synchronous.other_site_first and instance.synchronous.method == "FIRST":
+            yield f"SITES_{instance.name}={','.join(f'{node}:{cluster.node(node).site}' for node in instance.nodes)}"
     yield f"WATCH_STOPPED_S={timing.stopped_patience_s:.2f}"
     if pairs := [
         pair.name for pair in instances if pair.is_pair and pair.synchronous and pair.synchronous.crash_failover

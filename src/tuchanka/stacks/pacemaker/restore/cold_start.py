@@ -21,11 +21,19 @@ from tuchanka.node.postgres.storage import flush_command
 from tuchanka.node.restore.copy_facts import hash_wal, inspect_candidate
 from tuchanka.node.restore.own_timeline import ask_archive, prepare_timeline
 from tuchanka.node.restore.pair_marks import declare_sole, read_marks, record_run_by_hand
-from tuchanka.node.restore.ranking import Found, Ranking, find_common_ends, is_started_first, rank_copies
+from tuchanka.node.restore.ranking import (
+    Found,
+    Ranking,
+    describe_missing_quorum,
+    find_common_ends,
+    is_started_first,
+    rank_copies,
+)
 from tuchanka.node.restore.scores import keep_scores
 from tuchanka.stacks.pacemaker.observe.readiness import DAMAGE_NOTE, LAST_RECORDS
 from tuchanka.stacks.pacemaker.operate.control import end_wait, start_node, stop_node, stop_units
 from tuchanka.stacks.pacemaker.render.files import services
+from tuchanka.stacks.pacemaker.render.helpers import needs_failover_quorum
 from tuchanka.stacks.pacemaker.restore.bans import LIFT_ALL
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster
@@ -56,7 +64,7 @@ class ColdPlan:
 
     @property
     def losses(self) -> dict[str, str]:
-        """Instance → a text on the acknowledged commits that the start may lose, for synchronous pairs at risk."""
+        """Instance → a text on the acknowledged commits that the start may lose, if it is synchronous."""
         return {name: f"{name}: {ranking.loss}" for name, ranking in self.rankings.items() if ranking.loss}
 
     @property
@@ -76,7 +84,7 @@ class ColdPlan:
         return bool(ranking.loss) or ranking.is_parted or not (instance.is_pair or is_compared)
 
     def refuse_losses(self, cluster: str) -> None:
-        """Raise ``RestoreRefused`` if the start would promote a pair's copy that may lack acknowledged commits."""
+        """Raise ``RestoreRefused`` if the start would promote a copy that may lack acknowledged commits."""
         for ranking in self.rankings.values():
             ranking.refuse_loss(cluster)
 
@@ -91,6 +99,8 @@ def make_cold_plan(cluster: Cluster, found: Mapping[CopyName, Found], held: Coll
     for instance in cluster.instances:
         copies = {node: found[instance.name, node] for node in instance.nodes}
         ranking = rank_copies(instance.name, copies, instance.home, is_pair=instance.is_pair)
+        if instance.synchronous and needs_failover_quorum(instance):
+            ranking = replace(ranking, loss=describe_missing_quorum(copies, ranking.best, instance.synchronous.count))
         stale = frozenset(node for node in ranking.stale if (instance.name, node) not in held)
         rankings[instance.name] = replace(ranking, stale=stale)
     away = tuple(dict.fromkeys(node for (_, node), copy in found.items() if copy.away))

@@ -17,6 +17,7 @@ from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate.control import wait_healthy
 from tuchanka.stacks.pacemaker.render.files import noticed_ms
+from tuchanka.stacks.pacemaker.render.helpers import needs_failover_quorum
 from tuchanka.stacks.pacemaker.restore import bans, bring_up, cold_start, one_instance, repair
 from tuchanka.stacks.pacemaker.restore.needs import awaits_scores, has_primaries, need_of, refuse_forbidden
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
@@ -38,7 +39,10 @@ async def plan_cold_start(
         DeploymentError: an administrator has forbidden a promotion; nothing serves until that is taken back.
     """
     state = await _observe_outcome(deployment, cluster)
-    if stopped := await _find_stopped_by_recovery(deployment, cluster, state):
+    stopped = await _find_stopped_by_recovery(deployment, cluster, state)
+    if not stopped and purpose == "restore":
+        stopped = await _find_awaiting_nodes(deployment, cluster, state)
+    if stopped:
         away = tuple(node.name for node in state.nodes if node.silent or node.power == "off")
         cold = await cold_start.plan(deployment, replace(cluster, instances=stopped), away)
         return _offer(cluster, cold, purpose, partial(one_instance.start_again, deployment, cluster, cold))
@@ -61,6 +65,24 @@ async def _find_stopped_by_recovery(
     unserved = [instance for instance in cluster.instances if not state.instance(instance.name).primary]
     banned = dict(await bans.read_bans(deployment, state)) if unserved and state.quorum.quorate else {}
     return tuple(instance for instance in unserved if instance.name in banned)
+
+
+async def _find_awaiting_nodes(
+    deployment: Deployment, cluster: Cluster, state: PacemakerState
+) -> tuple[Instance, ...]:
+    """Return the instances that the resource agent leaves without a primary, because too many copies are missing."""
+    candidates = filter(needs_failover_quorum, cluster.instances)
+    unserved = [instance for instance in candidates if not state.instance(instance.name).primary]
+    if not (unserved and state.quorum.quorate):
+        return ()
+    state = await _observe_outcome(deployment, cluster, thorough=True)
+    return tuple(
+        instance
+        for instance in unserved
+        if any(
+            finding.code == "awaits-nodes" for copy in state.instance(instance.name).copies for finding in copy.found
+        )
+    )
 
 
 def _offer(cluster: Cluster, cold: cold_start.ColdPlan, purpose: Purpose, carry_out: Work) -> ColdStart:

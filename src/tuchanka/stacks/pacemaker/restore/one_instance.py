@@ -51,7 +51,7 @@ async def promote_copy(
 async def start_again(
     deployment: Deployment, cluster: Cluster, cold: cold_start.ColdPlan, progress: Progress
 ) -> None:
-    """Start the instances that an abandoned archive recovery left stopped, from the copies that ``cold`` chose."""
+    """Start the instances that have no primary in a running cluster, from the copies that ``cold`` chose."""
     instances = tuple(map(cluster.instance, cold.best))
     with progress.step("stop", ", ".join(cold.best)) as note:
         for instance in instances:

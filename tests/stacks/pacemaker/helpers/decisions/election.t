@@ -23,6 +23,13 @@ table check_promotion => { find_position => list( 2, 16 ), acts => 'set_score()'
     [ 'and so for the candidate',           '= *is unknown',              find_position  => list() ],
     [ 'the only copy needs no position',    '=',                          find_position  => list(), meta_notify_unpromoted_uname => 'a' ];
 
+table check_promotion => { args => ['rule'], find_position => list( 2, 16 ), read_attribute => '2#17', acts => 'set_score() FailoverQuorum::check_election()' },
+    [ 'a refusal passes no score on',       'FailoverQuorum::check_election(rule * a b c), = too few', 'FailoverQuorum::check_election' => 'too few' ],
+    [ 'a silent copy counts as missing',    'FailoverQuorum::check_election(rule * a b), =', read_attribute => [ '2#16', '' ] ],
+    [ 'the only copy is checked, too',      'FailoverQuorum::check_election(rule * a), =', meta_notify_unpromoted_uname => 'a' ],
+    [ 'a recovery in place is not',         '=', meta_notify_promoted_uname => 'a' ],
+    [ 'an unknown position withdraws',      'set_score(a -1), = *is unknown', find_position => list() ];
+
 table publish_position => { meta_on_node => 'b', find_position => list( 2, 16 ), acts => 'system() pause' },
     [ 'the new value is awaited',           'system(*--name=lsn_location-db --node=b --update=2#16), pause, = 0', read_attribute => [ '1#9', '2#16' ] ],
     [ 'an old value is withdrawn',          'system(*--delete), = 1, says *unknown', find_position => list(), read_attribute => '' ],

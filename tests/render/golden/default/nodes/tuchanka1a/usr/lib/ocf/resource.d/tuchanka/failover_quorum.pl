@@ -1,0 +1,1 @@
+node/agent/failover_quorum.pl, as it is
