@@ -52,7 +52,7 @@ def test_the_installed_program_needs_no_checkout(wheel: Path, installed: Path, t
         assert f"tuchanka/examples/{example.name}" in zipfile.ZipFile(wheel).namelist()
     recommended = (ROOT / "examples/servers.toml").read_text()
     assert run(program, "topology", "--example", "servers", cwd=tmp_path) == recommended
-    assert "Python" in run(program, "doctor", cwd=tmp_path)
+    assert "Python" in run(program, "doctor", "--json", cwd=tmp_path)
     assert "CONNINFO" in run(program, "measure", "--help", cwd=tmp_path)
     run(program, "render", "files", cwd=tmp_path)
     assert (tmp_path / "files/nodes/tuchanka2a/etc/corosync/corosync.conf").is_file()

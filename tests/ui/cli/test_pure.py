@@ -170,10 +170,10 @@ def test_render_into_what_is_no_folder(tuchanka: Tuchanka, tmp_path: Path):
 def test_doctor_leads_with_what_is_missing(tuchanka: Tuchanka, monkeypatch: pytest.MonkeyPatch):
     checks = [HostCheck("ssh", True, "there", "logins", ""), HostCheck("ip", False, "no", "networks", "install it")]
     monkeypatch.setattr("tuchanka.ui.cli.inspect.examine", lambda _: checks)
-    verdict, _, first, _ = tuchanka("doctor").out.splitlines()
+    verdict, _, first = tuchanka("doctor").out.splitlines()
     assert (verdict, first.split()[:2]) == ("for labs, this host lacks: ip", ["lacks", "ip"])
     checks.pop()
-    assert tuchanka("doctor").out.startswith("this host has all that labs need\n")
+    assert tuchanka("doctor").out.startswith("this host has all that labs need")
 
 
 def test_check_shows_errors_before_warnings(tuchanka: Tuchanka, monkeypatch: pytest.MonkeyPatch):

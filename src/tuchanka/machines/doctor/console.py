@@ -14,15 +14,15 @@ def summarize(checks: Sequence[HostCheck]) -> Text:
     """Return the verdict of the checks in one line."""
     if lacking := [check.name for check in checks if not check.ok]:
         return Text(f"for labs, this host lacks: {', '.join(lacking)}", "bold red")
-    return Text("this host has all that labs need", "green")
+    return Text(f"this host has all that labs need; --json lists the {len(checks)} checks", "green")
 
 
 def as_table(checks: Sequence[HostCheck]) -> Table:
-    """Return a row for each check; what is missing comes first, with what needs it and what to do."""
+    """One row per check; what is missing says what needs it and what to do."""
     table = Table(box=None, pad_edge=False)
     for title in ("", "what", "found", "remedy"):
         table.add_column(title, overflow="fold")
-    for check in sorted(checks, key=lambda check: check.ok):
+    for check in checks:
         mark = Text("ok", style="green") if check.ok else Text("lacks", style="bold red")
         found = check.found if check.ok else f"{check.found}; needed for {check.needed_for}"
         table.add_row(mark, *map(Text, (check.name, found, check.remedy)))

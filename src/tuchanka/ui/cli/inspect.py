@@ -79,10 +79,10 @@ def timing(
     else:
         for sheet in sheets:
             for summary_line in summarize(sheet):
-                show(summary_line)
+                show(summary_line, wraps=True)
             for name in sheet.clusters:
                 if any(instance.synchronous for instance in read.cluster(name).instances):
-                    show(f"{name}: {describe_client_timeout(of_clients[name])}")
+                    show(f"{name}: {describe_client_timeout(of_clients[name])}", wraps=True)
         _show_recoveries(recoveries)
         for table in (table for sheet in sheets for table in tables(sheet)) if show_all else ():
             show(table)
@@ -211,9 +211,10 @@ COLOURS = {"error": "bold red", "warning": "yellow"}
 def doctor(context: typer.Context) -> None:
     """Check this host's prerequisites for labs, and show how to install what is missing."""
     checks = examine(load_topology(call_of(context))[0].provider)
-    verdict, table = doctor_console.summarize(checks), doctor_console.as_table(checks)
-    show_result(context, doctor_console.as_json(checks), verdict, table)
-    if not all(check.ok for check in checks):
+    failed = [check for check in checks if not check.ok]
+    details = [doctor_console.as_table(failed)] if failed else []
+    show_result(context, doctor_console.as_json(checks), doctor_console.summarize(checks), *details)
+    if failed:
         raise typer.Exit(1)
 
 

@@ -122,12 +122,14 @@ class _Console(Console):
         raise  # noqa: PLE0704 - it is called while that error is handled; main says what becomes of it
 
 
-def show(what: RenderableType) -> None:
-    """Print something for people; a line stays one line, only tables are fitted to the terminal."""
+def show(what: RenderableType, *, wraps: bool = False) -> None:
+    """Print something for people. Tables are fitted; a line stays one line, unless it ``wraps`` at a terminal."""
     console = _Console(highlight=False)
     if not console.is_terminal:
         console.width = PIPE_COLUMNS
-    console.print(fitted(what, console), soft_wrap=isinstance(what, str | Text))
+    console.print(
+        fitted(what, console), soft_wrap=isinstance(what, str | Text) and not (wraps and console.is_terminal)
+    )
 
 
 def show_advice(context: typer.Context, line: str) -> None:
