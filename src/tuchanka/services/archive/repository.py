@@ -31,6 +31,7 @@ UNIT = "archive-repository.service"
 RESTART = f"systemctl try-restart {UNIT}"
 LOCKS = "/tmp/pgbackrest"  # noqa: S108 - the unit has a private /tmp
 FULL_PERCENT = 90
+"""``status`` reports a repository host's disk that is this full."""
 
 
 def is_repository_host(topology: Topology, machine: str) -> bool:
