@@ -1,5 +1,6 @@
 """Which topology file or lab a command takes if it names none, and which options its advice repeats."""
 
+import json
 import os
 import sys
 from pathlib import Path
@@ -101,7 +102,11 @@ def test_without_file_and_lab_the_error_names_both_ways(plain: Tuchanka):
 def test_a_change_is_refused_if_a_lab_could_be_meant(plain: Tuchanka, labs: Path, command: str, text: str):
     MY.write_text(text)
     lab = make_lab(labs / "pair")
-    plain(*command.split()).refused(2, "could mean", "--topology my.toml", f"{VARIABLE}=my.toml", f"--lab {lab}")
+    outcome = plain("--json", *command.split())
+    error = json.loads(outcome.err.splitlines()[-1])["error"]
+    assert (outcome.status, error["code"]) == (2, "ambiguous-deployment")
+    for way in ("--topology my.toml", f"{VARIABLE}=my.toml", f"--lab {lab}"):
+        assert way in error["hint"]
 
 
 def test_a_reading_command_says_that_it_takes_the_file(plain: Tuchanka, labs: Path):

@@ -128,7 +128,7 @@ def _format_lab_options(labs: Sequence[Path]) -> str:
 def _make_ambiguity_error(command: str, file: Path, labs: Sequence[Path]) -> InputError:
     what = f"'{command}' could mean ./{file} or the lab in {' or '.join(map(str, labs))}"
     hint = f"pass --topology {file} or set {VARIABLE}={file} for the file, or pass {_format_lab_options(labs)}"
-    return InputError(what, hint=hint)
+    return InputError(what, hint=hint, code="ambiguous-deployment")
 
 
 def _use_applied_topology(call: Globals, topology: Topology, lab: Path) -> None:
