@@ -26,7 +26,7 @@ Code = Literal[
     "refused", "room", "score", "settings", "slot", "sorting", "stopped", "unknown", "wal", "wraparound",
     "writes-outside", "wrong-role",
     # A copy, with an alarm that ``counts`` the code
-    "archive", "backup", "checksum", "drift", "durability", "expiry", "freeze", "replica", "vacuum",
+    "archive", "backup", "checksum", "drift", "durability", "expiry", "freeze", "replica", "vacuum", "vanished",
 ]
 # fmt: on
 

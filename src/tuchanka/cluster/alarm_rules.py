@@ -223,6 +223,13 @@ SPECIFIC = (
         advice=advise("run {} for the database, and find out what holds back autovacuum", *STATUS),
     ),
     Alarm(
+        *("DatabaseMissing", "critical", "tuchanka_instance_databases_missing", ">", 0, 30),
+        help="Declared databases that have existed, and are gone.",
+        counts="vanished",
+        says="has lost a database that the topology declares",
+        advice=advise("run {} for its name, and recover it from the archive", *STATUS),
+    ),
+    Alarm(
         *("ChecksLate", "warning", "tuchanka_instance_checks_late", ">", 0, 900),
         help="1 if a check of a running server has failed or timed out; else absent.",
         says="was not checked for faulty backups, expiring certificates or old slots: a check has failed",

@@ -30,6 +30,8 @@ def make_slot(**facts: object) -> str:
     [
         ('server {"damaged": ["shop"], "slots": []}', "ChecksumFailure"),
         ('server {"damaged": [], "slots": [], "unfrozen": {"shop": 500000001}}', "FreezeOverdue"),
+        ('server {"vanished": ["my shop"]}', "DatabaseMissing"),
+        ('server {"vanished": null}', ""),
         ("faulty 20270101-000000F", "BackupFaulty"),
         ("failed the disk is full", "BackupFaulty"),
         ('restore {"passed": 0, "problem": "a gap"}', "BackupFaulty"),

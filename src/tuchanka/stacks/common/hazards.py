@@ -15,6 +15,7 @@ from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited
 from tuchanka.node.archive.paths import CHECKER, FIRST, SECOND, STORE_CA, Repository
 from tuchanka.node.postgres.psql import as_owner, command
 from tuchanka.services.base import DIRECTORY_CA, EXPIRY_S, TLS_CERTIFICATE
+from tuchanka.topology.databases import format_marker
 from tuchanka.topology.instance import Instance
 
 SCRIPT = Path(__file__).with_name("hazards.sh").read_text(encoding="utf-8")
@@ -52,6 +53,12 @@ select unnest(array['chain ' || current_setting('ssl_cert_file'), 'authority ' |
 select 'served ' || file from current_setting('ssl_cert_file') file
   where current_setting('ssl')::bool and (pg_stat_file(file, true)).change > pg_conf_load_time();
 """  # noqa: S608
+VANISHED = """\
+select 'server ' || jsonb_build_object('vanished', jsonb_agg(name))::text
+  from pg_shdescription, substr(description, length('{marker}') + 1) name
+  where classoid = 'pg_authid'::regclass and starts_with(description, '{marker}') and not pg_is_in_recovery()
+    and name not in (select datname from pg_database);
+"""
 TITLES = {"verify": "verification", "restore": "test restore"}
 
 
@@ -72,7 +79,8 @@ def render_hazards_probe(instance: Instance) -> str:
     psql = command(instance.port, programs=paths.programs, sockets=paths.sockets)
     arguments = [paths.data, str(instance.port), f"{paths.sockets}/{instance.name}.archive", *psql]
     script = shlex.join(["sh", "-c", SCRIPT, "hazards", *arguments])
-    return limited(3, f"{as_owner(paths)} {script} <<'END'{QUERIES}END\n{MARK_TIMEOUT}")
+    queries = QUERIES + (VANISHED.format(marker=format_marker(instance.name, "")) if instance.databases else "")
+    return limited(3, f"{as_owner(paths)} {script} <<'END'{queries}END\n{MARK_TIMEOUT}")
 
 
 def read_hazards(instance: str, output: str, *, has_failed: bool = False) -> Hazards:
@@ -141,14 +149,17 @@ def _judge_backlog(age_s: float, failure: str) -> Iterator[Finding]:
 
 
 def _judge_server(server: Mapping[str, Any]) -> Iterator[Finding]:
-    """Yield the findings for checksum failures, overdue freezing, and slots that hold back VACUUM."""
-    for database in server["damaged"]:
+    """Yield the findings for lost databases, bad checksums, overdue freezing, and slots that hold back VACUUM."""
+    for database in server.get("vanished") or ():
+        hint = "recover it from the archive; if it was moved or is not needed, remove its table, and apply"
+        yield Finding("vanished", f"has lost the declared database {database}", hint)
+    for database in server.get("damaged", ()):
         hint = "check the disk, and replace this copy; the server's log names the file"
         yield Finding("checksum", f"has read pages with wrong checksums in {database}", hint)
     for database, age in (server.get("unfrozen") or {}).items():
         says = f"has not frozen the database {database} for {age // 10**6:,} million transactions"
         yield Finding("freeze", says, "end old transactions and drop unused slots, then run VACUUM (FREEZE) there")
-    for slot in server["slots"]:
+    for slot in server.get("slots", ()):
         is_abandoned = (slot["idle_s"] or 0) >= (UNUSED_S if slot["left"] else HOUR_S) and slot["age"] > 0
         if is_abandoned or slot["age"] >= (ACTIVE_AGE if slot["active"] else INACTIVE_AGE):
             says = f"has the slot {slot['name']}, which holds back VACUUM by {slot['age']:,} transactions"
