@@ -131,11 +131,8 @@ def test_a_database_admits_only_its_roles_from_its_networks():
     rules = machine_files(topology, "pg1")[HBA].content
     assert rules.replace(rule, "") != rules
     assert rules.index("host all postgres all reject") < rules.index(rule)
-    assert {opening.port for opening in list_openings(topology, "pg1") if "10.1.0.0/16" in opening} == {
-        5432,
-        5532,
-        5632,
-    }
+    opened = {opening.port for opening in list_openings(topology, "pg1") if "10.1.0.0/16" in opening}
+    assert opened == {5432, 5532, 5632}
     pooler = find_proxy_rules(topology, find_shop(topology)).pooler
     admitting = [line for line in pooler if "10.1.0.0/16" in line and not line.endswith("reject")]
     assert admitting == ['host "my shop" "a,b #","all" 10.1.0.0/16 scram-sha-256']
@@ -252,6 +249,6 @@ def test_a_failed_login_fails_the_apply(tmp_path: Path, monkeypatch: pytest.Monk
     monkeypatch.setattr(logins, "list_trials", lambda *_: [trial])
     node = SimpleNamespace(run=AsyncMock(return_value=SimpleNamespace(stdout="0 lacks: SELECT on t\n")))
     deployment = SimpleNamespace(topology=declare(tmp_path, databases=ORDERS), path=tmp_path, machine=lambda _: node)
-    with pytest.raises(DeploymentError, match="app in orders lacks SELECT on t"):
+    with raises_code(DeploymentError, "login-failed", "app in orders lacks SELECT on t"):
         asyncio.run(logins.verify_logins(deployment, "shop", Silent()))
     assert "secret" not in str(node.run.call_args.args)

@@ -12,12 +12,15 @@ import psycopg
 import pytest
 
 from tests.manage.databases.site import ON_EACH_VERSION, Site, find_shop, open_site
+from tests.refusals import raises_code
 from tuchanka.base.errors import CommandFailed, DeploymentError, MachineError
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.manage.apply.planning.databases import warn_of_other_owners
 from tuchanka.manage.databases import establishing
 from tuchanka.manage.moves.global_objects import let_follow
 from tuchanka.node.postgres.psql import psql
+from tuchanka.stacks.common.hazards import VANISHED
+from tuchanka.topology.databases import format_marker
 
 pytestmark = [pytest.mark.slow, ON_EACH_VERSION]
 ORDERS = {"owner": "app", "readers": ["reports"], "writers": ["worker"]}
@@ -38,6 +41,7 @@ def establish(site: Site, monkeypatch: pytest.MonkeyPatch, *primaries: object) -
 
 
 def test_an_application_gets_its_database_and_no_other(site: Site):
+    """Its readers and writers can use later tables, unlike in movetokube/postgres-operator#318."""
     site.keys["databases"]["chat"] = {
         "owner": "synapse",
         "locale": "C",
@@ -63,6 +67,8 @@ def test_an_application_gets_its_database_and_no_other(site: Site):
         for statement in ("delete from later.t", "create table mine ()", "create temporary table mine ()"):
             with pytest.raises(psycopg.errors.InsufficientPrivilege):
                 reader.execute(statement)
+        with pytest.raises(psycopg.errors.InsufficientPrivilege):
+            worker.execute("create table mine ()")
     assert site.plan() == []
     file = site.folder / "app.password"
     assert file.stat().st_mode & 0o777 == 0o600
@@ -108,6 +114,8 @@ def test_an_administrator_without_the_files_changes_no_password(site: Site):
 def test_a_vanished_database_is_created_again_only_on_purpose(site: Site, loss: str):
     site.apply()
     site.sql("drop database orders")
+    assert site.sql(VANISHED.format(marker=format_marker("shop", ""))) == [('server {"vanished": ["orders"]}',)]
+    assert site.sql(VANISHED.format(marker=format_marker("other", ""))) == [('server {"vanished": null}',)]
     if loss == "drop and lost state":
         shutil.rmtree(site.state)
     elif loss != "drop":
@@ -186,13 +194,13 @@ def test_the_step_outlasts_a_failover_and_a_lock(site: Site, monkeypatch: pytest
 
 def test_a_change_that_postgresql_refuses_is_not_retried(site: Site, monkeypatch: pytest.MonkeyPatch):
     site.keys["roles"]["app"] = {"settings": {"shared_buffers": "1GB"}}
-    with pytest.raises(DeploymentError, match="shared_buffers"):
+    with raises_code(DeploymentError, "database-change-failed", "shared_buffers"):
         establish(site, monkeypatch, "pg1")
 
 
 def test_a_change_without_effect_ends_with_an_error(site: Site, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(establishing, "psql_long", AsyncMock())
-    with pytest.raises(DeploymentError, match="the role app"):
+    with raises_code(DeploymentError, "database-change-failed", "the role app"):
         site.apply()
 
 
@@ -228,3 +236,35 @@ def test_the_verification_finds_what_the_comparison_does_not(site: Site):
     assert problems["reports", "orders"] == "lacks SELECT on public.t"
     assert "password authentication failed" in problems["worker", "orders"]
     assert (site.folder / "worker.password").read_text().strip() not in str(problems)
+
+
+def test_a_failed_change_of_a_password_logs_no_secret(site: Site, monkeypatch: pytest.MonkeyPatch):
+    """As in cloudnative-pg#9799. The library passwordcheck refuses a password that is the role's name."""
+    site.sql(
+        "alter system set log_statement = 'all'", "alter role postgres set session_preload_libraries = passwordcheck"
+    )
+    site.sql("alter system set log_min_duration_statement = 0", "select pg_reload_conf()")
+    (site.folder / "app.password").write_text("app")
+    with raises_code(DeploymentError, "database-change-failed", "must not equal user name") as refusal:
+        establish(site, monkeypatch, "pg1")
+    log = (site.server.folder / "log").read_text()
+    assert "must not equal user name" in log
+    assert "SCRAM-SHA-256$" not in f"{log}{refusal.value}{refusal.value.__cause__.output}"
+    assert site.sql("select from pg_roles where rolname = 'app'") == []
+
+
+def test_a_password_is_set_exactly_as_it_is_in_its_file(site: Site):
+    """As in cloudfoundry/postgres-release#29."""
+    password = "a!b!! !$ ${HOME} `id` :'x' \\! \"%s\";"
+    (site.folder / "app.password").write_text(f"{password}\n")
+    site.apply()
+    assert site.can_log_in("app", "orders", password)
+    assert site.verify()["app", "orders"] == ""
+
+
+def test_an_extension_may_precede_the_extension_that_it_needs(site: Site):
+    """As in zalando/postgres-operator#2198."""
+    site.keys["databases"]["orders"]["extensions"] = ["earthdistance", "cube"]
+    site.apply()
+    assert site.plan() == []
+    assert site.sql("select earth() > 0", database="orders", role="reports") == [(True,)]

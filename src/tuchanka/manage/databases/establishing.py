@@ -114,7 +114,7 @@ async def converge_primary(
         await psql_long(primary, instance.port, script, what=what, programs=paths.programs, sockets=paths.sockets)
     what = f"{changes[0].subject} still differs after its change ({changes[0].words})"
     hint = "find out what undoes the change, or make it by hand; then run apply again"
-    raise DeploymentError(what, where=instance.name, hint=hint)
+    raise DeploymentError(what, where=instance.name, hint=hint, code="database-change-failed")
 
 
 async def establish_declarations(
@@ -161,4 +161,4 @@ def raise_if_permanent(error: MachineError | DeadlineExceeded | DeploymentError,
     refusal = SQLSTATE.search(error.output) if isinstance(error, CommandFailed) else None
     if refusal and refusal[1] not in PASSING:
         what, hint = f"PostgreSQL refuses a change: {refusal[2]}", "correct the declaration, and run apply again"
-        raise DeploymentError(what, where=instance, hint=hint) from error
+        raise DeploymentError(what, where=instance, hint=hint, code="database-change-failed") from error

@@ -195,7 +195,7 @@ async def verify_logins(deployment: Deployment, name: str, progress: Progress) -
             await wait_until(have_all_passed, deadline_s=RETRY_S, interval_s=2, what=f"the logins to {name}")
         except DeadlineExceeded as error:
             hint = "the changes are made; check the role's attributes, and the rules in hba for its password"
-            raise DeploymentError(problem, where=name, hint=hint) from error
+            raise DeploymentError(problem, where=name, hint=hint, code="login-failed") from error
 
 
 async def _choose_client(deployment: Deployment, instance: Instance, primary: str) -> str:
