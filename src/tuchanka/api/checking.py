@@ -47,11 +47,13 @@ def _predict_password_files(topology: Topology, *, is_change: bool) -> Topology:
 
 
 def refuse_errors(call: Call, topology: Topology, *, existing: bool, is_change: bool = False) -> None:
-    """Raise ``TopologyError`` with the first error in a topology, if it has any.
+    """Raise ``TopologyError`` with the first error in a topology, or ``InputError`` if it names an unset variable.
 
     An ``existing`` lab was built from this topology before that was an error, so it gets only a warning.
     """
     registry.refuse_impossible(topology)
+    if not existing:
+        own_files.require_variables(topology)
     errors = [problem for problem in check_topology(topology, is_change=is_change) if problem.severity == "error"]
     if errors:
         first, more = errors[0], f"and {len(errors) - 1} more; " if errors[1:] else ""

@@ -20,6 +20,7 @@ from tuchanka.cluster.deployment.model import Lab
 from tuchanka.machines.providers.linux import enter_network_namespace
 from tuchanka.postgres.proxy_access import find_own_endpoint
 from tuchanka.topology.types import Topology
+from tuchanka.topology.variables import make_environment
 from tuchanka.trials.campaign.application import application_url
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.fault import Fault, find
@@ -170,7 +171,8 @@ def _enter_network(lab: Lab) -> Iterator[None]:
     """Move the calling thread into the network in which the lab's provider runs clients."""
     with ExitStack() as stack:
         pipe = subprocess.PIPE
-        with subprocess.Popen(lab.inside(["sh", "-c", "echo; cat"]), stdin=pipe, stdout=pipe) as client:
+        argv = lab.inside(["sh", "-c", "echo; cat"])
+        with subprocess.Popen(argv, stdin=pipe, stdout=pipe, env=make_environment()) as client:
             if not client.stdout or not client.stdout.readline():
                 raise HostError("the lab's network can't be entered", hint="run 'tuchanka doctor'")
             current, inside = Path("/proc/thread-self/ns/net"), Path(f"/proc/{client.pid}/ns/net")

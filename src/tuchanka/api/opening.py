@@ -49,6 +49,7 @@ from tuchanka.topology.differ import differences, in_short
 from tuchanka.topology.load import default_text, load, parse, read
 from tuchanka.topology.types import Cluster, Topology
 from tuchanka.topology.values import controlled
+from tuchanka.topology.variables import list_variables, withhold_variables
 lazy from tuchanka.manage.install.borrowed_files import borrow_missing
 lazy from tuchanka.migrations.folder import store_migration
 
@@ -141,6 +142,7 @@ def _parse_file(call: Call, *, existing: bool = False) -> Topology:
     if call.text is None:
         call.text = read(call.topology)
     topology = require_usable(parse(call.text, str(call.topology), call.topology_folder, existing=existing))
+    withhold_variables(topology)
     call.adopted, call.managed = topology.adopted, topology.managed
     if topology.on_servers:
         _refuse_unsupported(call, topology)
@@ -204,7 +206,9 @@ def load_applied(folder: StateFolder) -> Topology:
 
 def _load_copy(folder: StateFolder) -> Topology:
     """Return the state folder's last applied topology, completed with the values that the folder has recorded."""
-    return as_applied(folder, require_usable(folder.load_topology()))
+    topology = require_usable(folder.load_topology())
+    withhold_variables(topology)
+    return as_applied(folder, topology)
 
 
 def select_clusters(topology: Topology, names: Sequence[str] | None) -> tuple[Cluster, ...]:
@@ -302,8 +306,9 @@ def open_servers(call: Call, hold: Hold | None = None, *, with_secrets: bool = F
         )
         raise DeploymentError(what, where=f"{wanted.source}: name", hint=hint, code="other-deployment")
     servers = servers.at(reach_like(applied, wanted))
-    if (hold or with_secrets) and missing_files(servers.topology):
-        run(borrow_missing(replace(servers, hold=None)))
+    retired_variables = {*list_variables(applied)} - {*list_variables(wanted)}
+    if (hold or with_secrets) and (missing_files(servers.topology) or retired_variables):
+        run(borrow_missing(replace(servers, hold=None), retired_variables))
     return servers
 
 

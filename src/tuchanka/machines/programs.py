@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import os
 import subprocess
 import sys
 import time
@@ -13,6 +12,7 @@ from typing import cast
 from tuchanka.base.errors import DeadlineExceeded, HostError
 from tuchanka.base.runner import Completed
 from tuchanka.machines.logbook import log
+from tuchanka.topology.variables import make_environment
 
 HERE = "this host"
 FORK_S = 30.0
@@ -22,7 +22,7 @@ logging.getLogger("asyncio").addFilter(lambda record: "will report returncode 25
 
 
 def _environment(changes: Mapping[str, str] | None) -> dict[str, str]:
-    return {**os.environ, "LC_ALL": "C", **(changes or {})}
+    return make_environment(**{"LC_ALL": "C", **(changes or {})})
 
 
 class _Output(asyncio.SubprocessProtocol):
@@ -123,6 +123,7 @@ async def start_daemon(module: str, argument: Path, *, enter: Sequence[str], log
             stdout=output,
             stderr=output,
             cwd="/",
+            env=make_environment(),
         )
     async with asyncio.timeout(FORK_S):
         await starter.wait()

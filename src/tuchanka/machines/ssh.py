@@ -35,6 +35,7 @@ from tuchanka.machines.login_shell import (
 )
 from tuchanka.machines.providers.machine import Executor, not_ended
 from tuchanka.machines.slowness import sum_timeouts
+from tuchanka.topology.variables import make_environment
 
 
 @dataclass(frozen=True, slots=True)
@@ -218,7 +219,7 @@ class Master:
             stdout=self._answers,
             stderr=self._errors,
             # The user's own: an agent may have the key. SSH asks for no password, not for a bastion either.
-            env={**os.environ, "SSH_ASKPASS_REQUIRE": "never"},
+            env=make_environment(SSH_ASKPASS_REQUIRE="never"),
             # No terminal, and no Ctrl-C from there: who is interrupted still has commands to end.
             start_new_session=True,
         )

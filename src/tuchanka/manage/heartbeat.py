@@ -20,6 +20,7 @@ from tuchanka.services.heartbeat import PASSWORD
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import find_client_address
 from tuchanka.topology.types import Cluster
+from tuchanka.topology.variables import make_environment
 
 STOP_S = 30.0
 """A recorder ends within a second, unless the host's disk stalls; its trial must not fail for that."""
@@ -50,6 +51,7 @@ async def running(
         stderr=asyncio.subprocess.PIPE,
         limit=LINE_BYTES,
         cwd="/",
+        env=make_environment(),
         start_new_session=True,  # Linux shares the CPUs between sessions first; see ``raise_priority``
     )
     stdout = _stream(process.stdout)

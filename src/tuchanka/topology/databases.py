@@ -59,7 +59,7 @@ class Role:
         Key(
             "a file with the role's password, which `apply` generates for a new role; by default `ROLE.password` "
             "beside the topology",
-            "FilePath",
+            "FileOrVariable",
             default=None,
         ),
     ] = ""

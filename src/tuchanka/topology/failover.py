@@ -40,7 +40,7 @@ class FencingDevice:
         Key(
             "a file that contains only the device's password; a relative path starts at the topology file's "
             "directory",
-            "FilePath",
+            "FileOrVariable",
         ),
     ] = None
     bmc: bool = False

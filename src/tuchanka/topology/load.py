@@ -40,6 +40,7 @@ from tuchanka.topology.storage import find_conflicts
 from tuchanka.topology.traits import traits_of
 from tuchanka.topology.types import DIRECTORY, KDC, REPOSITORY, Cluster, Node, Topology
 from tuchanka.topology.values import EXISTING, expand_home
+from tuchanka.topology.variables import is_variable
 
 BUILT_IN = "default.toml"
 """The name of the built-in topology in findings and errors."""
@@ -479,8 +480,8 @@ def _build_declarations(instance: Table, folder: Path) -> dict[str, tuple[Databa
 
 
 def _file(folder: Path, name: str | None) -> str | None:
-    """Return the absolute path of the file ``name``, which may begin with ``~/`` or be relative to ``folder``."""
-    return None if name is None else str((folder / expand_home(name)).absolute())
+    """Return the absolute path of ``name``, which may begin with ``~/`` or at ``folder``; a ``$VARIABLE`` stays."""
+    return name if name is None or is_variable(name) else str((folder / expand_home(name)).absolute())
 
 
 def _files(folder: Path, names: Mapping[str, str]) -> dict[str, str | None]:

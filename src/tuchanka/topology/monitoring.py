@@ -10,7 +10,7 @@ SEVERITIES: tuple[str, ...] = get_args(Severity)
 EventName = Literal["incident", "heartbeat", "test"]
 
 COMMAND = Key("a shell command that runs on the node as postgres, with the message as its input", "ShellCommand")
-URL_FILE = Key("a file with the URL of a webhook, as an alternative to `command`", "FilePath")
+URL_FILE = Key("a file with the URL of a webhook, as an alternative to `command`", "FileOrVariable")
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +27,7 @@ class Receiver:
     body: Annotated[
         str | None, Key("a template of JSON or text with `${member}`; by default the whole message", "BodyTemplate")
     ] = None
-    secret_file: Annotated[str | None, Key("a file with the value of `${secret}` in `body`", "FilePath")] = None
+    secret_file: Annotated[str | None, Key("a file with the value of `${secret}` in `body`", "FileOrVariable")] = None
 
     @property
     def key(self) -> str:

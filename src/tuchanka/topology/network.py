@@ -139,11 +139,12 @@ class Proxy:
         ),
     ] = ()
     certificate_file: Annotated[
-        str | None, Key("a local PEM file with the certificate that PgBouncer presents, and its chain", "FilePath")
+        str | None,
+        Key("a local PEM file with the certificate that PgBouncer presents, and its chain", "FileOrVariable"),
     ] = None
-    key_file: Annotated[str | None, Key("a local PEM file with the key of that certificate", "FilePath")] = None
+    key_file: Annotated[str | None, Key("a local PEM file with the key of that certificate", "FileOrVariable")] = None
     ca_file: Annotated[
-        str | None, Key("a local PEM file with the CAs by which PgBouncer verifies the servers", "FilePath")
+        str | None, Key("a local PEM file with the CAs by which PgBouncer verifies the servers", "FileOrVariable")
     ] = None
     has_explicit_pool_size: bool = False
 

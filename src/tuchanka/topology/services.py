@@ -25,10 +25,12 @@ class SecondRepository:
     directory: Annotated[
         str | None, Key("a directory that all nodes have mounted, as an alternative to S3", "ArchiveDirectory")
     ] = None
-    key_file: Annotated[str | None, Key("a file with the S3 access key and secret key", "FilePath")] = None
-    ca_file: Annotated[str | None, Key("a PEM file with the CA certificates of the S3 service", "FilePath")] = None
+    key_file: Annotated[str | None, Key("a file with the S3 access key and secret key", "FileOrVariable")] = None
+    ca_file: Annotated[str | None, Key("a PEM file with the CA certificates of the S3 service", "FileOrVariable")] = (
+        None
+    )
     passphrase_file: Annotated[
-        str | None, Key("a file with this repository's passphrase; by default that of `[archive]`", "FilePath")
+        str | None, Key("a file with this repository's passphrase; by default that of `[archive]`", "FileOrVariable")
     ] = None
 
 
@@ -81,7 +83,7 @@ class Archive:
         Key(
             "a file with the S3 access key and secret key, each on a line, optionally with names; only with "
             "`endpoint`. A relative path starts at the topology file's directory",
-            "FilePath",
+            "FileOrVariable",
             default=None,
             change="services",
         ),
@@ -90,7 +92,7 @@ class Archive:
         str | None,
         Key(
             "a PEM file with the CA certificates of the S3 service, if its CA isn't public; only with `endpoint`",
-            "FilePath",
+            "FileOrVariable",
             default=None,
             change="services",
         ),
@@ -167,7 +169,7 @@ class Archive:
         Key(
             "a file with the passphrase that encrypts the archive; required for servers, and not allowed with "
             "`store`",
-            "FilePath",
+            "FileOrVariable",
             change="services",
         ),
     ] = None
@@ -298,11 +300,12 @@ class Directory:
         str | None,
         Key(
             "a file with the password of `reader`; a relative path starts at the topology file's directory",
-            "FilePath",
+            "FileOrVariable",
         ),
     ]
     ca_file: Annotated[
-        str | None, Key("a PEM file with the CA certificates of the LDAP server, if its CA isn't public", "FilePath")
+        str | None,
+        Key("a PEM file with the CA certificates of the LDAP server, if its CA isn't public", "FileOrVariable"),
     ] = None
 
     @property
@@ -326,7 +329,7 @@ class Realm:
         Key(
             "a keytab with the keys of `postgres/HOST` for every node and VIP, and of `replicator`; a relative "
             "path starts at the topology file's directory",
-            "FilePath",
+            "FileOrVariable",
         ),
     ]
 

@@ -25,6 +25,7 @@ from tuchanka.topology.body_template import check_template
 from tuchanka.topology.durations import DURATION, read_duration, read_wait
 from tuchanka.topology.matching import Matching, require_text
 from tuchanka.topology.storage import read_archive_directory, read_directory
+from tuchanka.topology.variables import REFERENCE
 
 UNITS = {"k": 2**10, "K": 2**10, "M": 2**20, "G": 2**30, "T": 2**40}
 """As in PostgreSQL, 1MB is 1024kB."""
@@ -141,6 +142,8 @@ _SET_BY_TUCHANKA = frozenset(
 )
 _AGENT_VALUE = re.compile(r"[A-Za-z0-9_.,:/@+-]{1,200}")
 _FILE_PATH = re.compile(r"(~/|[^~$\x00-\x1f\x7f])[^\x00-\x1f\x7f]{0,249}")
+_FILE_OR_VARIABLE = re.compile(f"{REFERENCE.pattern}|{_FILE_PATH.pattern}")
+_FILE_HINT = "use an absolute path, ~/FILE, or a path relative to the topology file"
 _PERCENT = re.compile(r"([1-9][0-9]?)%")
 _LIMIT = re.compile(rf"{_PERCENT.pattern}|{_SIZE.pattern}")
 _TCP_PORT = r"(6553[0-5]|655[0-2][0-9]|65[0-4][0-9]{2}|6[0-4][0-9]{3}|[1-5][0-9]{4}|[1-9][0-9]{0,3})"
@@ -475,14 +478,8 @@ AgentValue = Annotated[
     BeforeValidator(_agent_value),
     WithJsonSchema({"type": ["string", "integer", "boolean"], "pattern": f"^({_AGENT_VALUE.pattern})$"}),
 ]
-FilePath = Annotated[
-    str,
-    Matching(
-        _FILE_PATH,
-        "isn't a valid file name",
-        "use an absolute path, ~/FILE, or a path relative to the topology file",
-    ),
-]
+FilePath = Annotated[str, Matching(_FILE_PATH, "isn't a valid file name", _FILE_HINT)]
+FileOrVariable = Annotated[str, Matching(_FILE_OR_VARIABLE, "isn't a valid file name or $VARIABLE", _FILE_HINT)]
 SshHost = Annotated[str, Matching(SSH_HOST, "isn't a valid SSH host", "use NAME or USER@NAME")]
 OwnName = Annotated[str, Matching(_OWN_NAME, "isn't a name", "use letters, digits and _.@:/-")]
 ServerPath = Annotated[

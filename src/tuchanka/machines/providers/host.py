@@ -10,6 +10,7 @@ from pathlib import Path
 
 from tuchanka.machines.base import Bmc, Latency, Missing, Traffic
 from tuchanka.machines.providers.paths import PROBE_PREFIX
+from tuchanka.topology.variables import make_environment
 
 PROBE_TIMEOUT_S = 15
 SYSTEM_FOLDERS = ("/usr/local/sbin", "/usr/sbin", "/sbin", "/usr/local/bin", "/usr/bin", "/bin")
@@ -58,7 +59,7 @@ def attempt(command: list[str], cwd: str | None = None) -> str:
         done = subprocess.run(
             command,
             cwd=cwd,
-            env={**os.environ, "PATH": search_path(), "LC_ALL": "C"},
+            env=make_environment(PATH=search_path(), LC_ALL="C"),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

@@ -21,6 +21,7 @@ from tuchanka.machines import programs
 from tuchanka.machines.recipe import Recipe
 from tuchanka.machines.systems.debian import DEBIAN
 from tuchanka.machines.systems.debian_image import mmdebstrap_command
+from tuchanka.topology.variables import make_environment
 
 CACHE = Path(os.environ.get("TUCHANKA_IMAGES", "/var/cache/tuchanka/images"))
 BUILD_S = 1800.0
@@ -118,7 +119,7 @@ async def _build(recipe: Recipe, folder: Path, note: Callable[[str], None]) -> N
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,
         # A kernel's package would make an initrd, which isn't needed: see ``disk_images``.
-        env={**os.environ, "LC_ALL": "C.UTF-8", "INITRD": "No"},
+        env=make_environment(LC_ALL="C.UTF-8", INITRD="No"),
     )
     try:
         async with asyncio.timeout(BUILD_S):
@@ -395,7 +396,7 @@ async def _tar(progress: Callable[[int], None], *arguments: str) -> str:
         stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.DEVNULL,
         stderr=asyncio.subprocess.PIPE,
-        env={**os.environ, "LC_ALL": "C"},
+        env=make_environment(LC_ALL="C"),
     )
     said = ""
     try:

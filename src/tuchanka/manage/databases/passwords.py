@@ -9,6 +9,7 @@ from tuchanka.base.files import write_atomically
 from tuchanka.manage.install.own_files import list_role_files, password_in
 from tuchanka.topology.databases import Role
 from tuchanka.topology.instance import Instance
+from tuchanka.topology.variables import is_variable
 
 
 def read_passwords(instance: Instance) -> dict[str, str]:
@@ -26,7 +27,7 @@ def _give_to_caller(file: Path) -> None:
 def ensure_password(role: Role) -> str:
     """Return the password in the role's file, which is generated first if it does not exist."""
     file = Path(role.password_file)
-    if not os.path.lexists(file):
+    if not (is_variable(file) or os.path.lexists(file)):
         try:
             file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         except OSError as error:

@@ -8,6 +8,7 @@ from tuchanka.manage.databases.model import Change, Origin, Situation
 from tuchanka.manage.moves.global_objects import setting
 from tuchanka.node.roles.roles import END
 from tuchanka.topology.databases import Database, Role
+from tuchanka.topology.variables import is_variable
 
 Memberships = set[tuple[str, str]]
 """Pairs of a member and its group."""
@@ -25,7 +26,8 @@ def compare_roles(situation: Situation) -> Iterator[Change]:
             yield from _compare_login(situation, role, existing)
         else:
             origin = situation.choose_origin(role.name, is_asked=True)
-            words = f"create it, with the password in {role.password_file}, which is generated if it is missing"
+            words = f"create it, with the password in {role.password_file}"
+            words += "" if is_variable(role.password_file) else ", which is generated if it is missing"
             create = f"create role {identifier(role.name)} login"
             yield Change("role", role.name, origin, words, (create,), sets_password=True)
         yield from _compare_attributes(situation, role, existing or ExistingRole())

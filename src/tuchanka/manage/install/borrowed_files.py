@@ -6,7 +6,7 @@ error, and a local file always has precedence.
 
 import base64
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -74,12 +74,13 @@ def sources_of(topology: Topology) -> Iterator[Source]:
         yield from (Source(local, repository.locate(remote), options) for local, remote, options in own if local)
 
 
-async def borrow_missing(deployment: Deployment) -> None:
+async def borrow_missing(deployment: Deployment, retired_variables: Iterable[str] = ()) -> None:
     """Make each missing file of the deployment's topology readable by ``own_files``, if a node that answers has it.
 
-    Where the nodes differ, the newest content counts: a colleague may have begun to replace it.
+    Where the nodes differ, the newest content counts: a colleague may have begun to replace it. A variable is
+    borrowed only as one of the ``retired_variables``, which the user's file no longer names.
     """
-    missing = own_files.missing_files(deployment.topology)
+    missing = own_files.missing_files(deployment.topology) | {*retired_variables}
     if not (sources := {source for source in sources_of(deployment.topology) if source.local in missing}):
         return
 

@@ -1,8 +1,10 @@
 """The files that a topology names: passwords, keys and certificates of the user's own, as they were saved.
 
-Nothing is guessed, and no error shows what is in them.
+In place of a path, ``$NAME`` stands for that environment variable, which has what the file would have. Nothing is
+guessed, and no error shows any content.
 """
 
+import base64
 import csv
 import os
 import re
@@ -13,6 +15,7 @@ from collections.abc import Callable, Iterator
 from filecmp import cmp
 from functools import partial
 from pathlib import Path
+from typing import Literal
 
 from tuchanka.base.errors import InputError, Problem
 from tuchanka.base.files import as_text, read_bytes
@@ -23,6 +26,7 @@ from tuchanka.services.monitor import list_secret_files
 from tuchanka.topology.explain import dotted
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Topology
+from tuchanka.topology.variables import is_variable, list_variables
 
 KEYTAB_BEGINS = b"\x05\x02"
 # DER: a sequence whose length takes two more bytes, as every certificate's does.
@@ -40,13 +44,49 @@ _BORROWED: dict[Path, bytes] = {}
 def lend(file: Path, content: bytes) -> None:
     """Have this process read ``content`` in place of a missing file, and hide its secrets in the output."""
     _BORROWED[file] = content
+    _hide_lines(content)
+
+
+def _hide_lines(content: bytes) -> None:
+    """Mask each line of a secret text in the command's log; PEM and binary data are never printed."""
     if content.isascii() and not PEM_BEGINS.search(content.decode()):
         hide(content.decode().splitlines())
 
 
 def _read(file: Path, hint: str) -> bytes:
-    """Return a local file's bytes, or the substitute that ``lend`` has registered; an error gets the ``hint``."""
-    return _BORROWED[file] if file in _BORROWED else read_bytes(file, hint=hint)
+    """Return the bytes of a local file or variable, or those that ``lend`` has; a file's error gets ``hint``."""
+    if is_variable(file) and (content := _get_variable(str(file))):
+        _hide_lines(content)
+        return content
+    if file in _BORROWED:
+        return _BORROWED[file]
+    if is_variable(file):
+        raise _report_unset(str(file))
+    return read_bytes(file, hint=hint)
+
+
+def _get_variable(reference: str) -> bytes:
+    """Return the value of the environment variable ``$NAME``; it is empty if the variable is unset or blank."""
+    content = os.fsencode(os.environ.get(reference.removeprefix("$"), ""))
+    return content if content.strip() else b""
+
+
+def _report_unset(reference: str) -> InputError:
+    """Return the error for the unset variable ``$NAME``. sudo would log the value of ``--preserve-env=NAME``."""
+    hint = "export it, and use 'sudo -E', because sudo removes it" if "SUDO_USER" in os.environ else "export it"
+    return InputError("is unset or empty in the environment", where=reference, hint=hint, code="variable-unset")
+
+
+def require_variables(topology: Topology) -> None:
+    """Raise ``InputError`` unless each environment variable that the topology names has a value."""
+    for reference in list_variables(topology):
+        if not _get_variable(reference):
+            raise _report_unset(reference)
+
+
+def is_readable(source: str) -> bool:
+    """Say whether this user can read a local file, or whether the variable ``$NAME`` has a value."""
+    return bool(_get_variable(source)) if is_variable(source) else os.access(source, os.R_OK)
 
 
 def password_in(file: Path) -> str:
@@ -152,6 +192,12 @@ def keytab_in(file: Path) -> bytes:
     """Return a keytab file's bytes, or raise ``InputError``. Source: MIT Kerberos, "Keytab file format"."""
     hint = "check the file with 'klist -k FILE'"
     content = _read(file, hint)
+    if is_variable(file) and not content.startswith(KEYTAB_BEGINS):  # a variable can't have NUL bytes
+        hint = "set the variable to the output of 'base64 KEYTAB'"
+        try:
+            content = base64.b64decode(content)
+        except ValueError:
+            raise InputError("is not base64", where=str(file), hint=hint, code="invalid-keytab") from None
     if not content.startswith(KEYTAB_BEGINS):
         raise InputError("is not a keytab", where=str(file), hint=hint, code="invalid-keytab")
     return content
@@ -214,8 +260,8 @@ def _list_proxy_files(topology: Topology) -> Iterator[tuple[str, str, Callable[[
 
 
 def list_role_files(instance: Instance) -> dict[str, str]:
-    """Return role → password file, for the declared roles whose files this user can read; the others need none."""
-    return {role.name: role.password_file for role in instance.roles if os.access(role.password_file, os.R_OK)}
+    """Return role → password file, for the declared roles whose files ``is_readable`` accepts."""
+    return {role.name: role.password_file for role in instance.roles if is_readable(role.password_file)}
 
 
 def named_files(topology: Topology) -> Iterator[tuple[str, str, Callable[[Path], object]]]:
@@ -235,13 +281,14 @@ def named_files(topology: Topology) -> Iterator[tuple[str, str, Callable[[Path],
     )
     files += (
         (
-            dotted(("clusters", cluster.name, "instances", instance.name, "roles", role, "password_file")),
-            path,
+            dotted(("clusters", cluster.name, "instances", instance.name, "roles", role.name, "password_file")),
+            role.password_file,
             password_in,
         )
         for cluster in topology.clusters
         for instance in cluster.instances
-        for role, path in list_role_files(instance).items()
+        for role in instance.roles
+        if is_variable(role.password_file) or is_readable(role.password_file)
     )
     files += _list_proxy_files(topology)
     if accounts.directory:
@@ -260,7 +307,7 @@ def named_files(topology: Topology) -> Iterator[tuple[str, str, Callable[[Path],
 
 def missing_files(topology: Topology) -> set[str]:
     """Return the local files named in the topology that this user can't read, and ``lend`` has not substituted."""
-    paths = (path for _, path, _ in named_files(topology))
+    paths = (path for _, path, _ in named_files(topology) if not is_variable(path))
     return {path for path in paths if Path(path) not in _BORROWED and not os.access(path, os.R_OK)}
 
 
@@ -271,7 +318,10 @@ def must_have_own_files(topology: Topology) -> None:
 
 
 def findings(topology: Topology) -> tuple[Problem, ...]:
-    """Return the problems of the files that the topology names; skip the files that this user may not read."""
+    """Return the problems of the files that the topology names; skip the files that this user may not read.
+
+    An unset variable is only a warning, so that a topology can be checked where its secrets are not available.
+    """
     problems = []
     for key, path, read in named_files(topology):
         try:
@@ -279,7 +329,8 @@ def findings(topology: Topology) -> tuple[Problem, ...]:
                 continue
             read(Path(path))
         except InputError as error:
-            problems.append(Problem(key, f"{error.where} {error.what}", error.hint))
+            severity: Literal["error", "warning"] = "warning" if error.code == "variable-unset" else "error"
+            problems.append(Problem(key, f"{error.where} {error.what}", error.hint, severity))
         except PermissionError:  # of the folder above it
             continue
     return (*problems, *dict.fromkeys(_compare_required_files(topology)))

@@ -8,6 +8,7 @@ import shutil
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from pathlib import Path
 
 from tuchanka.base.certificates import share_certificate
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError, TuchankaError
@@ -29,6 +30,7 @@ from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.acting.copies import set_data_aside
 from tuchanka.manage.apply.single_server.hand_back import stop_around_servers
 from tuchanka.manage.apply.single_server.hand_over import is_primary
+from tuchanka.manage.install.own_files import password_in
 from tuchanka.manage.leave import removal
 from tuchanka.manage.leave.plain_server import describe_plain_server, make_plain_server
 from tuchanka.manage.procedure.tasks import STOPPED, Procedure, Task, carry_out
@@ -38,6 +40,7 @@ from tuchanka.node.postgres.recover import is_standby
 from tuchanka.services.base import LAB_CA
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster, Topology
+from tuchanka.topology.variables import is_variable
 
 OWNERSHIP = {
     "record": f"ls {RECORD}",
@@ -143,9 +146,11 @@ async def _find_reason_to_skip(servers: Servers, name: str) -> str:
 
 
 def _require_passphrase(topology: Topology) -> None:
-    """Raise ``DeploymentError`` unless each backup repository's passphrase file is readable on this computer."""
+    """Raise ``DeploymentError`` or ``InputError`` unless this computer has each backup repository's passphrase."""
     for repository, place in topology.archive.repositories.items() if topology.archive else ():
-        if place.passphrase_file and not os.access(place.passphrase_file, os.R_OK):
+        if place.passphrase_file and is_variable(place.passphrase_file):
+            password_in(Path(place.passphrase_file))
+        elif place.passphrase_file and not os.access(place.passphrase_file, os.R_OK):
             what = "can't be read, and the nodes are about to lose the archive's passphrase"
             hint = f"save the value of repo1-cipher-pass from a node's {repository.locate(SECRETS)} in that file"
             raise DeploymentError(what, where=place.passphrase_file, hint=hint, code="file-unreadable")

@@ -15,6 +15,7 @@ from tuchanka.cluster.deployment.watchdogs import Device, Measurement
 from tuchanka.machines.base import Node
 from tuchanka.manage.operations.reboot import BOOT_ID, wait_for_boot
 from tuchanka.node.postgres.long_work import run_long
+from tuchanka.topology.variables import make_environment
 
 DEVICE = "/dev/watchdog"
 REPORT = "/var/lib/tuchanka-watchdog-report"
@@ -111,7 +112,11 @@ async def _arm(server: Node, timeout_s: int) -> tuple[str, str]:
     program = [*perl, DEVICE, str(timeout_s), str(limit_s), REPORT]
     pipe = asyncio.subprocess.PIPE
     process = await asyncio.create_subprocess_exec(
-        *await server.command(program), stdin=asyncio.subprocess.DEVNULL, stdout=pipe, stderr=pipe
+        *await server.command(program),
+        stdin=asyncio.subprocess.DEVNULL,
+        stdout=pipe,
+        stderr=pipe,
+        env=make_environment(),
     )
     try:
         async with asyncio.timeout(SYNC_S + limit_s):

@@ -1,6 +1,5 @@
 """The environment that tells the user's program where the database is, and the masking of secrets in its texts."""
 
-import os
 import re
 from collections.abc import Mapping
 from urllib.parse import quote, urlencode
@@ -10,6 +9,7 @@ from psycopg import pq
 from tuchanka.machines.logbook import without_secrets
 from tuchanka.measure.client.target import Target
 from tuchanka.measure.client.urls import is_url
+from tuchanka.topology.variables import make_environment
 
 _VALUE = r"""(?:'[^']*'|"[^"]*"|[^\s'"&;]+)"""
 _NAME = r"(?:password|passwd|passphrase|[_-]pwd|[_-]pass|secret|token|(?:api|access|secret)[_-]?key)"
@@ -44,7 +44,8 @@ def environment_for(conninfo: str, *, own_server: bool = False) -> dict[str, str
         values |= {
             name: target.options[name] for name in ("host", "port", "dbname", "user") if name in target.options
         }
-    inherited = {name: value for name, value in os.environ.items() if not (own_server and name in variables.values())}
+    dropped = variables.values() if own_server else ()
+    inherited = {name: value for name, value in make_environment().items() if name not in dropped}
     return {
         **inherited,
         **{variables[name]: value for name, value in values.items() if name in variables},

@@ -16,6 +16,7 @@ from tuchanka.cluster.deployment import secrets
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.system import hosts as hosts_file
 from tuchanka.topology.links import find_client_address
+from tuchanka.topology.variables import make_environment
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show_json
@@ -72,7 +73,8 @@ def ssh(
         raise InputError("the lab has no SSH keys yet", where=str(lab.folder.ssh), hint="run 'tuchanka up'")
     write_atomically(config, _config(lab), mode=0o600)
     sys.stdout.flush()
-    os.execvp("ssh", ["ssh", "-F", str(config), node, *_words(command or [])])  # noqa: S606 - becomes ssh
+    argv = ["ssh", "-F", str(config), node, *_words(command or [])]
+    os.execvpe("ssh", argv, make_environment())  # noqa: S606 - becomes ssh
 
 
 def logs(

@@ -22,6 +22,7 @@ from tuchanka.base.waiting import truth, wait_until
 from tuchanka.machines import programs
 from tuchanka.machines.providers import cgroups, linux, powerlog
 from tuchanka.machines.providers.paths import LabPaths
+from tuchanka.topology.variables import make_environment
 
 CACHE = Path("/var/cache/tuchanka/libvirt")
 """What libvirt found out about the host's QEMU, for all labs: it takes seconds."""
@@ -202,7 +203,7 @@ async def keep_daemons(lab: LabPaths, paths: LibvirtPaths) -> None:
             *(*WITH_PARENT, name, "--pid-file", str(paths.folder / f"{name}.pid")),
             stdin=asyncio.subprocess.DEVNULL,
             # The host's systemd would take the machines out of the lab's control group.
-            env={**os.environ, "DBUS_SYSTEM_BUS_ADDRESS": "disabled:"},
+            env=make_environment(DBUS_SYSTEM_BUS_ADDRESS="disabled:"),
         )
         for name in ("virtlogd", "libvirtd")
     ]
@@ -221,6 +222,7 @@ async def listen(lab: LabPaths, paths: LibvirtPaths) -> None:
         *WITH_PARENT,
         *unbuffered,
         *virsh_command(paths.socket, "event", "--all", "--loop"),
+        env=make_environment(),
         stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.PIPE,
     )

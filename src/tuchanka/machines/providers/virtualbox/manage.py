@@ -1,6 +1,5 @@
 """Asks VirtualBox, through VBoxManage 7.1 or newer, and reads what it answers."""
 
-import os
 import re
 from collections.abc import Sequence
 
@@ -9,6 +8,7 @@ from tuchanka.base.runner import Completed
 from tuchanka.base.waiting import paced
 from tuchanka.machines import programs
 from tuchanka.machines.providers.host import search_path
+from tuchanka.topology.variables import make_environment
 
 PROGRAM = "VBoxManage"
 ABSENT = "install VirtualBox; see 'tuchanka doctor'"
@@ -21,7 +21,7 @@ SETTING = re.compile(r'^"?([^"=]+)"?=(?:"(.*)"|(.*))$', re.MULTILINE)
 
 def environment() -> dict[str, str]:
     """Return the user's own environment, with messages in English: VirtualBox keeps its settings in the home."""
-    return {**os.environ, "PATH": search_path(), "LC_ALL": "C.UTF-8"}
+    return make_environment(PATH=search_path(), LC_ALL="C.UTF-8")
 
 
 def complaint(output: str) -> str:
