@@ -2,8 +2,10 @@
 
 import asyncio
 import json
+import os
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -34,12 +36,15 @@ SCHEMA = (
 )
 ORDERS = "select string_agg(id::text, ',' order by id) from orders"
 WORKERS = "select count(*) > 0 from pg_stat_activity where backend_type ~ 'cron|logical'"
+KEYS = 'extensions = ["pg_cron"]\nsettings.max_prepared_transactions = 2\n'
+DECLARED = '[clusters.prod.instances.shop.databases.crm]\nowner = "sales"\n'
+MASK = "update people set name = 'person ' || id;\n"
 HISTORIES = "find /var/lib/postgresql/archive -name '*.history' -type f | sort"
 
 
 @pytest.fixture
 def bed(tmp_path: Path) -> Iterator[Bed]:
-    with deploy_pair("staging", tmp_path, "patroni", 'extensions = ["pg_cron"]\n', HOST) as made:
+    with deploy_pair("staging", tmp_path, "patroni", KEYS + DECLARED, HOST) as made:
         yield made
 
 
@@ -50,6 +55,8 @@ def in_production(bed: Bed, *statements: str) -> str:
 
 def fill_production(bed: Bed) -> None:
     in_production(bed, *SCHEMA)
+    people = "create table people as select id, 'unmasked' as name from generate_series(1, 50) id"
+    in_production(bed, "\\connect crm", "set role sales", people, "analyze people")
     bed.tuchanka("archive", "backup", "shop")
     for node in ("pg1", "pg2"):
         bed.on(node, "install -d -o postgres /srv/space")
@@ -76,8 +83,8 @@ def check_isolation(bed: Bed) -> None:
     bed.run(*BED, "cycle", HOST)
     assert wait_for(lambda: add_order(bed, ADDRESS), "the copy", every=1) == "3"
     assert (in_production(bed, WORKERS), run_as_postgres(bed, HOST, WORKERS)) == ("t", "f")
-    passwords = "select rolname from pg_authid where rolpassword is not null"
-    assert run_as_postgres(bed, HOST, "show archive_mode", passwords).split() == ["off", "app"]
+    passwords = "select rolname from pg_authid where rolpassword is not null order by 1"
+    assert run_as_postgres(bed, HOST, "show archive_mode", passwords).split() == ["off", "app", "sales"]
     assert "not permitted" in run_as_postgres(bed, HOST, f"select dblink_connect('{PUBLISHER}')", check=False)
     run_as_postgres(bed, HOST, "drop subscription feed")
     assert in_production(bed, "select active from pg_replication_slots where slot_name = 'feed'") == "t"
@@ -124,11 +131,79 @@ def refresh_without_space(bed: Bed) -> None:
     assert add_order(bed, ADDRESS) == "4"
 
 
+def read_people(bed: Bed, password: str) -> str:
+    """Return the names that the database's owner sees in the copy; nothing if the login fails."""
+    server = f"host={ADDRESS} user=sales password={password} dbname=crm connect_timeout=3 sslmode=require"
+    query = "select string_agg(distinct left(name, 6), ',') from people"
+    return bed.run("timeout", "60", "psql", "-XAtq", server, "-c", query, check=False).stdout.strip()
+
+
+def reboot_during_the_script(bed: Bed, *options: str) -> None:
+    """Neither the local owner nor a client gets into a first copy before its script has ended."""
+    bed.file.with_name("mask.sql").write_text(f"\\! touch {DIRECTORY}/begun\nselect pg_sleep(3600);\n")
+    with bed.start_tuchanka(*REFRESH, *options) as command:
+        try:
+            wait_for(lambda: bed.on(HOST, f"ls {DIRECTORY}/begun || :"), "the script", every=1)
+        finally:
+            command.kill()
+    local = f"useradd sales; runuser -u sales -- psql -d crm -p {5432 // 2 + 32768} -c select 2>&1 || :"
+    assert "no pg_hba.conf entry" in bed.on(HOST, local)
+    assert bed.on(HOST, "ss -Hltnp | grep postgres || :") == ""
+    bed.run(*BED, "cycle", HOST)
+    wait_for(
+        lambda: (
+            bed.run(*BED, "console", HOST, "systemctl", "is-active", "multi-user.target", check=False).returncode == 0
+        ),
+        "the boot",
+    )
+    assert bed.on(HOST, f"pgrep -x postgres; ls /etc/systemd/system/{UNIT}* || :") == ""
+
+
+def copy_for_a_developer(bed: Bed) -> None:
+    script = bed.file.with_name("mask.sql")
+    options = ("--database", "crm", "--script", str(script))
+    in_production(bed, "\\connect erp", "create table wages as select 'unmasked' as name")
+    for database, table in (("erp", "wages"), ("crm", "people")):
+        insert = f"insert into {table} (name) values ('unmasked')"  # noqa: S608 - fixed names
+        in_production(bed, f"\\connect {database}", "begin", insert, f"prepare transaction '{database}'")
+    bed.refuse(*REFRESH, "--database", "cmr", code="unknown-name")
+    reboot_during_the_script(bed, *options)
+    script.write_text("update peoples set name = '';\n")
+    assert "peoples" in bed.refuse(*REFRESH, *options, code="script-failed")
+    assert bed.on(HOST, f"pgrep -x postgres; ls -d {DIRECTORY}/? || :") == ""
+    script.write_text(MASK)
+    bed.tuchanka(*REFRESH, *options)
+    password = json.loads(bed.on(HOST, f"cat {DIRECTORY}/passwords.json"))["sales"]
+    assert read_people(bed, password) == "person"
+    assert read_people(bed, bed.file.with_name("sales.password").read_text().strip()) == ""
+    # A refresh without the options keeps the choice, the script and the password.
+    assert json.loads(bed.tuchanka(*REFRESH, "--json").stdout)["databases"] == ["crm"]
+    assert read_people(bed, password) == "person"
+    databases = "select string_agg(datname, ' ' order by datname) from pg_database"
+    assert run_as_postgres(bed, HOST, databases, "select to_regclass('orders')") == "crm postgres template0 template1"
+    assert bed.on(HOST, f"grep -rl unmasked {DIRECTORY} || :") == ""
+
+
 def recover_production(bed: Bed) -> None:
     bed.tuchanka("archive", "restore", "shop", "--latest", "--yes")
     assert [run_as_postgres(bed, node, ORDERS) for node in ("pg1", "pg2")] == ["1,2,3", "1,2,3"]
     bed.tuchanka("staging", "remove", "shop", HOST, "--yes")
     assert bed.on(HOST, f"pgrep -x postgres; ls -d {DIRECTORY}/? /etc/systemd/system/{UNIT}* || true") == ""
+
+
+def take_the_passphrase_from_variables(bed: Bed) -> None:
+    """Only commands that need the secret ask for the variable, and a renamed variable is not needed any more."""
+    passphrase = bed.file.with_name("passphrase").read_text().strip()
+    bed.file.with_name("passphrase").unlink()
+    for old, new in (("passphrase", "$FIRST_NAME"), ("$FIRST_NAME", "$SECOND_NAME")):
+        bed.file.write_text(bed.file.read_text().replace(f'"{old}"', f'"{new}"'))
+        assert new in bed.refuse("apply", "--yes", "prod", code="variable-unset")
+        with patch.dict(os.environ, {new[1:]: passphrase}):
+            done = bed.tuchanka("apply", "--yes", "prod")
+        assert passphrase not in done.stdout + done.stderr
+    bed.tuchanka("archive", "backup", "shop")
+    assert "$SECOND_NAME" in bed.refuse(*REFRESH, code="variable-unset")
+    assert bed.on("pg1", f"grep -rlF '{passphrase}' /var/lib/tuchanka/state.tar /var/log || :") == ""
 
 
 def test_a_staging_copy_is_refreshed_and_never_reaches_production(bed: Bed) -> None:
@@ -139,6 +214,8 @@ def test_a_staging_copy_is_refreshed_and_never_reaches_production(bed: Bed) -> N
     fail_and_refresh(bed)
     refresh_without_space(bed)
     recover_production(bed)
+    copy_for_a_developer(bed)
+    take_the_passphrase_from_variables(bed)
 
 
 def test_a_copy_from_s3_takes_only_a_key_that_cannot_write(tmp_path: Path) -> None:

@@ -1,17 +1,14 @@
 """A staging copy admits no client that production refuses, and has none of production's passwords."""
 
 import asyncio
-import subprocess
-from collections.abc import Sequence
 from dataclasses import replace
 
+import psycopg
 import pytest
 
 from tests.manage.leave.test_decisions import SHOP, TOPOLOGY
-from tests.measure.heartbeat.server import Server, binaries, created
-from tests.patience import HANGS_S
-from tuchanka.base.instance_paths import PG_SOCKETS
-from tuchanka.base.runner import Completed
+from tests.manage.staging.plain_host import PlainHost
+from tests.measure.heartbeat.server import binaries, created
 from tuchanka.manage.staging import layout
 from tuchanka.manage.staging.logins import narrow_rules, replace_passwords
 
@@ -58,22 +55,8 @@ def test_no_rule_gets_wider(line: str, rule: str | None):
     assert [*narrow_rules([line])] == ([rule] if rule else [])
 
 
-class PlainHost:
-    """Runs psql on a server of the test."""
-
-    def __init__(self, server: Server) -> None:
-        self.name, self._server = "test1", server
-
-    async def run(self, argv: Sequence[str], *, stdin: bytes = b"", **_: object) -> Completed:
-        words = [str(self._server.folder) if word == PG_SOCKETS else word for word in argv]
-        argv = ["env", "PGUSER=postgres", *words]
-        done = await asyncio.to_thread(subprocess.run, argv, input=stdin, capture_output=True, timeout=HANGS_S)
-        assert done.returncode == 0, done.stderr
-        return Completed(0, done.stdout.decode(), "")
-
-
 @pytest.mark.skipif(binaries() is None, reason="needs PostgreSQL")
-def test_only_the_script_gives_passwords():
+def test_no_password_of_production_stays():
     with created(binaries()) as server:
         server.sql(
             "create role app login password 'production'",
@@ -85,9 +68,8 @@ def test_only_the_script_gives_passwords():
             "analyze",
             "alter database heartbeat set default_transaction_read_only = on",
         )
-        script = server.folder / "staging.sql"
-        script.write_text("alter role app password 'staging';\n")
-        asyncio.run(replace_passwords(PlainHost(server), server.port, str(script)))
+        asyncio.run(replace_passwords(PlainHost(server), server.port, {"app": "staging", "it's new": "x"}))
+        psycopg.connect(host="127.0.0.1", port=server.port, user="app", password="staging", dbname="postgres").close()
         assert server.sql("select rolname from pg_authid where rolpassword is not null") == [("app",)]
         options = "select srvoptions, umoptions, subconninfo from pg_foreign_server, pg_user_mapping, pg_subscription"
         assert server.sql(options) == [(["host=erp"], None, "")]

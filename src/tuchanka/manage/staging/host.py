@@ -1,8 +1,11 @@
 """Locks, inspects and prepares the server of a staging copy, and starts and deletes the copy's generations."""
 
+import json
+import secrets
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 from tuchanka.base.errors import DeadlineExceeded, DeploymentBusy, DeploymentError
 from tuchanka.base.files import File
@@ -22,6 +25,7 @@ from tuchanka.manage.staging.layout import GENERATIONS, StagingCopy, render_unit
 from tuchanka.node.postgres import pg_ctl, storage
 from tuchanka.node.postgres.long_work import SERVER_STILL_S, Meter, run_long, wait_for_servers
 from tuchanka.node.postgres.work_unit import stop_work
+from tuchanka.postgres.single_server import read_as_postgres
 from tuchanka.services.archive.service import SERVER
 
 SWITCH = Path(__file__).with_name("switch.sh").read_text(encoding="utf-8")
@@ -121,6 +125,49 @@ async def prepare_host(deployment: Deployment, host: Node, copy: StagingCopy) ->
     await storage.run_as_root(host, "give", (copy.directory,))
     name = copy.host.rpartition("@")[2][:64]
     await host.run(["sh", "-ec", CLAIM, copy.directory, copy.marker, copy.source, name, copy.script], user="postgres")
+
+
+async def write_private(host: Node, texts: Mapping[str, str]) -> None:
+    """Write path → text on the host, as files that only postgres can read."""
+    await host.put({path: File(text, mode=0o600, owner="postgres", group="postgres") for path, text in texts.items()})
+
+
+async def _read_strings(host: Server, path: str, kind: type[list[str] | dict[str, str]]) -> Any:
+    """Return the JSON list or object of strings in a file, which is empty if there is no file; nothing is logged.
+
+    Raises:
+        DeploymentError: the file has anything else.
+    """
+    if (await host.run(["test", "-e", path], check=False)).status:
+        return kind()
+    try:
+        content = json.loads(await read_as_postgres(host, path))
+    except ValueError:
+        content = None
+    strings = content.values() if isinstance(content, dict) else content
+    if not (content and isinstance(content, kind) and all(isinstance(text, str) and text for text in strings)):
+        raise DeploymentError(f"{path} is damaged", where=host.name, hint="correct or delete that file")
+    return content
+
+
+async def read_databases(host: Server, copy: StagingCopy) -> tuple[str, ...]:
+    """Return the databases to which an earlier refresh has limited the copy; there is none if it has all."""
+    return tuple(await _read_strings(host, copy.databases_file, list))
+
+
+async def store_choices(host: Node, copy: StagingCopy, script: str | None) -> None:
+    """Store the copy's chosen databases and the text of a new ``script``, for this refresh and all later ones."""
+    texts = {copy.databases_file: f"{json.dumps(copy.databases)}\n"} if copy.databases else {}
+    await write_private(host, texts | ({copy.script: script} if script else {}))
+
+
+async def ensure_passwords(host: Server, copy: StagingCopy) -> dict[str, str]:
+    """Return declared role → its password in the copy, which is generated once and stored only on the host."""
+    stored = await _read_strings(host, copy.passwords_file, dict)
+    passwords = {role.name: stored.get(role.name) or secrets.token_hex(24) for role in copy.instance.roles}
+    if not passwords.keys() <= stored.keys():
+        await write_private(host, {copy.passwords_file: f"{json.dumps(stored | passwords, indent=2)}\n"})
+    return passwords
 
 
 async def switch_to(host: Node, copy: StagingCopy, generation: str) -> None:

@@ -31,6 +31,8 @@ OF_MACHINE = re.compile(
 )
 """How the parameters begin that depend on production's machines."""
 OF_APPLICATIONS = frozenset({"timezone", "log_timezone", "search_path", "wal_level", "password_encryption"})
+CLOSED_HBA = "local all postgres peer\n"
+"""The only rule until the user's script has succeeded."""
 UNIT = """\
 [Unit]
 Description=Staging copy of {source}
@@ -68,6 +70,8 @@ class StagingCopy:
     networks: tuple[str, ...]
     version: int = 0
     """The major version of the backup, once that is known."""
+    databases: tuple[str, ...] = ()
+    """The databases that the copy is limited to; without any, it has all."""
 
     @property
     def source(self) -> str:
@@ -83,6 +87,16 @@ class StagingCopy:
     def script(self) -> str:
         """The path of the user's SQL script, which runs in each refreshed staging copy before clients may connect."""
         return f"{self.directory}/staging.sql"
+
+    @property
+    def databases_file(self) -> str:
+        """The path of the JSON list of the chosen databases, so that a refresh without the option adds no others."""
+        return f"{self.directory}/databases.json"
+
+    @property
+    def passwords_file(self) -> str:
+        """The path of the JSON object with the passwords that the declared roles have in the copy."""
+        return f"{self.directory}/passwords.json"
 
     @property
     def name(self) -> str:
@@ -192,6 +206,7 @@ def render_conf(copy: StagingCopy, paths: InstancePaths, production: str, port: 
     if not serves:
         fixed |= {"hot_standby": "off", "lc_messages": "C", "logging_collector": "off", "log_destination": "stderr"}
         fixed |= {"event_triggers": "off"} if paths.version >= 17 else {}
+        fixed |= {"vacuum_defer_cleanup_age": "0"} if paths.version < 16 else {}
     heading = f"# A refresh replaces this file. Put your own settings in {copy.directory}/staging.conf.\n"
     return heading + select_settings(production) + standalone.render_settings(defaults | fixed)
 

@@ -1,14 +1,17 @@
 """The logins of a staging copy: no client that production refuses, and none of production's passwords."""
 
 import json
-from collections.abc import Iterable, Iterator
+import secrets
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
+from tuchanka.base.quoting import literal
 from tuchanka.base.runner import Runner
 from tuchanka.node.postgres.long_work import psql_long
 from tuchanka.node.postgres.psql import psql, skip_to_json
 from tuchanka.postgres.hba import has_address_and_method, parse_quoted_rule
 from tuchanka.postgres.proxy_rules import ALL, KINDS, PASSWORDS, PHYSICAL, REJECT, SCRAM, TLS, TRUST
+from tuchanka.services.scram import verifier
 from tuchanka.stacks.common.own_objects import OWN_SESSION
 
 WRITING = f"{OWN_SESSION}set default_transaction_read_only = off;\n"
@@ -19,6 +22,7 @@ OF_CLUSTER = """\
 update pg_authid set rolpassword = null where rolpassword is not null;
 update pg_subscription set subconninfo = '';
 """
+ALTER_ROLE = "select format('alter role %I password %L', rolname,{}) from pg_roles where rolname ={} \\gexec\n"
 # ANALYZE copies values of the catalogs into their statistics.
 OF_DATABASE = """\
 update pg_user_mapping set umoptions = null;
@@ -47,9 +51,17 @@ def narrow_rules(lines: Iterable[str]) -> Iterator[str]:
             yield replace(rule, kind="hostssl", databases=databases, users=users, method=method).format(address)
 
 
-async def replace_passwords(host: Runner, port: int, script: str) -> None:
-    """Delete the passwords of all roles, subscriptions and foreign servers, and then run the host's ``script``."""
-    for database in json.loads(skip_to_json((await psql(host, port, DATABASES)).stdout))["names"]:
+async def list_databases(host: Runner, port: int) -> list[str]:
+    """Return the names of the server's databases that accept connections."""
+    return list(json.loads(skip_to_json((await psql(host, port, DATABASES)).stdout))["names"])
+
+
+async def replace_passwords(host: Runner, port: int, passwords: Mapping[str, str]) -> None:
+    """Delete the passwords of all roles, subscriptions and foreign servers; then set those of role → password."""
+    for database in await list_databases(host, port):
         await psql_long(host, port, f"{WRITING}{OF_DATABASE}", database=database, what="the removal of passwords")
-    statements = f"{WRITING}{OF_CLUSTER}set password_encryption = 'scram-sha-256';\n\\include {script}\n"
-    await psql_long(host, port, statements, what=script)
+    statements = "".join(
+        ALTER_ROLE.format(literal(verifier(password, secrets.token_bytes(16))), literal(role))
+        for role, password in passwords.items()
+    )
+    await psql_long(host, port, f"{WRITING}{OF_CLUSTER}{statements}", what="the change of passwords")

@@ -34,9 +34,9 @@ class IsolatedCopy:
     point: RecoveryPoint
     note: Note
 
-    async def restore(self) -> None:
-        """Restore the backup into the copy's directory, and move its postgresql.auto.conf out of the way."""
-        paths, options, backup = self.paths, list_options(self.point), self.point.backup
+    async def restore(self, *further: str) -> None:
+        """Restore the backup with ``further`` options of pgBackRest, and move postgresql.auto.conf out of the way."""
+        paths, options, backup = self.paths, (*list_options(self.point), *further), self.point.backup
         await storage.run_as_root(self.machine, "give", (paths.config,))
         self.note(f"copying the backup {backup.label}")
         move = Command(["mv", "-T", f"{paths.data}/postgresql.auto.conf", apart.altered(paths)])

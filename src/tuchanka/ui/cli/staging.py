@@ -13,6 +13,7 @@ from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.manage.staging.archive_access import READER_PORT, Access
 from tuchanka.manage.staging.layout import StagingCopy, describe_copy
+from tuchanka.manage.staging.masking import read_script
 from tuchanka.manage.staging.refresh import has_copy, plan_refresh, refresh_copy, remove_copy
 from tuchanka.node.archive.target import make_target
 from tuchanka.ui.cli.archive import BackupLabel, DryRun, OneInstance, Timeline
@@ -72,6 +73,21 @@ def staging_refresh(
             show_default="production's rules",
         ),
     ] = None,
+    databases: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--database",
+            metavar="NAME",
+            help="Copy only this database, and erase deleted values from the files. May be repeated.",
+            show_default="as before, or all",
+        ),
+    ] = None,
+    script: Annotated[
+        Path | None,
+        typer.Option(
+            "--script", metavar="FILE", help="SQL that runs before anyone can log in.", show_default="as before"
+        ),
+    ] = None,
     directory: Directory = "",
     key_file: Annotated[
         Path | None, typer.Option("--key-file", help="A read-only key for an archive in S3.", show_default=False)
@@ -96,7 +112,9 @@ def staging_refresh(
 
     Example: [bold]tuchanka staging refresh shop test1 --yes[/]
     """
+    script_text = read_script(script) if script else None
     deployment, copy = _open_copy(context, instance, host, directory, port, tuple(allow or ()))
+    copy = replace(copy, databases=tuple(dict.fromkeys(databases or ())))
     is_latest, zone = at is None and lsn is None, deployment.topology.timezone
     target = make_target(at=at, position=lsn, latest=is_latest, timezone=zone, timeline=timeline)
     target = replace(target, backup=backup)
@@ -114,13 +132,17 @@ def staging_refresh(
         if planned.serving:
             sure(f"replace the copy of {instance} on {host}, and discard what was written to it", yes=yes)
         with TerminalProgress() as progress:
-            recovered = run(refresh_copy(deployment, planned, progress))
+            recovered = run(refresh_copy(deployment, planned, script_text, progress))
         warnings, planned = recovered.warnings, replace(planned, point=recovered.point)
         lines = [f"{instance}: {recovered}", f"{host}: {copy.name}.service serves the copy on port {copy.port}"]
-        lines.append(f"{host}: roles have only the passwords that {copy.script} sets")
+        declared = f"are in {copy.passwords_file}, or that " if copy.instance.roles else ""
+        lines.append(f"{host}: roles have only the passwords that {declared}{copy.script} sets")
+    if chosen := planned.copy.databases:
+        lines.append(f"{host}: the copy is limited to {', '.join(chosen)}")
     place = {"instance": instance, "host": host, "port": copy.port, "directory": copy.directory, "unit": copy.name}
     point = planned.point.summarize() if planned.point else {}
-    show_result(context, {**place, **point, "warnings": warnings, "refreshed": not dry_run}, *map(Text, lines))
+    outcome = {"databases": chosen or None, "warnings": warnings, "refreshed": not dry_run}
+    show_result(context, {**place, **point, **outcome}, *map(Text, lines))
 
 
 @staging_app.command("remove")
