@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 IN_A_LAB = "a lab's machines and network are built with this value"
 ADOPTED = "it describes a cluster that other tools have configured"
-IN_THE_STORE = "the backups are in that store"
+IN_THE_STORE = "the backups are in that store, and only a second repository lets you retire it"
 REASONS: Mapping[str, str] = {
     "name": "the deployment's state and the path of its archive have this name",
     "provider": "the data is on that provider's machines",

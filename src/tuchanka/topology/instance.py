@@ -191,7 +191,7 @@ class Instance:
         int | None,
         Key(
             "the RPO limit, such as `16MiB`: a standby that lacks more WAL is not promoted; by default there is no "
-            "limit",
+            "limit, except for Patroni's `maximum_lag_on_failover`",
             "Lag",
             called="max_lag",
             change="in place",

@@ -176,8 +176,8 @@ class Archive:
     host: Annotated[
         str | None,
         Key(
-            "the repository host, as name or name:port (8432 by default): a machine of `[services]` that runs "
-            '`"repository"`; an alternative to S3',
+            "the repository host, as name or name:port (8432 by default): the witness, or a machine of `[services]` "
+            'that runs `"repository"`; an alternative to S3',
             "RepositoryHost",
             change="repository",
         ),

@@ -110,8 +110,8 @@ class Cluster:
     start_on_boot: Annotated[
         bool,
         Key(
-            "whether the cluster starts automatically when all its nodes have booted; the copy with all commits "
-            "becomes the primary. Otherwise the cluster waits for `tuchanka up`",
+            'only for Pacemaker with `rejoin = "manual"`: whether the cluster starts when all its nodes have booted, '
+            "instead of waiting for `tuchanka up`. Every other cluster starts by itself",
             change="in place",
         ),
     ] = False

@@ -40,7 +40,7 @@ class Timing:
     qdevice_timeout_ms: Annotated[
         int,
         (
-            "quorum device: how long its vote is valid. By default this is two heartbeat intervals, derived "
+            "quorum device: how long its vote is valid. By default this is two keepalive intervals, derived "
             "from `token_ms`, `consensus_ms` and `qdevice_sync_timeout_ms`"
         ),
     ]
@@ -68,14 +68,14 @@ class Timing:
     device_monitor_s: Annotated[int, "the monitor interval of a fencing device"]
     device_start_s: Annotated[
         int,
-        "the timeout of a fencing device's start and monitor; a start blocks all other actions",
+        "the timeout of a fencing device's start and monitor operations; a start blocks all other actions",
     ]
-    device_delay_s: Annotated[int, "in a pair without a witness, the delay before the first node is fenced"]
+    device_delay_s: Annotated[int, "with two nodes and no witness, the delay before the first node is fenced"]
     monitor_primary_s: Annotated[int, "resource agent: monitor interval of the primary"]
     monitor_standby_s: Annotated[int, "resource agent: monitor interval of a standby"]
     monitor_timeout_s: Annotated[
         int,
-        "resource agent: timeout of a monitor with its first aid, for which a busy node gets three times as long",
+        "resource agent: timeout of a monitor operation with its first aid; a busy node gets three times as long",
     ]
     hang_timeout_s: Annotated[
         int, "resource agent: a PostgreSQL server that doesn't answer for this time is killed and restarted"
