@@ -91,7 +91,7 @@ def contents() -> dict[str, str]:
     key, certificate = (block[0] for block in own_files.PEM.finditer(pem))
     of_tls = {"Proxy_key_file": key, "ca_file": certificate, "certificate_file": certificate}
     others = {"url_file": "https://example.com/hook", "keytab_file": base64.encodebytes(KEYTAB).decode()}
-    return of_tls | others | {"key_file": "access\nsecret", "file": "it's $ecret\n"}
+    return of_tls | others | {"key_file": "access\nsecret", "file": "it's! $ecret\n"}
 
 
 @pytest.fixture
@@ -118,7 +118,7 @@ def test_a_variable_has_what_its_file_would_have():
     assert own_files.findings(TOPOLOGY) == ()
     assert own_files.keys_in(Path(TOPOLOGY.archive.key_file)) == ("access", "secret")
     assert own_files.keytab_in(Path(TOPOLOGY.accounts.realm.keytab_file)) == KEYTAB
-    assert read_passwords(TOPOLOGY.clusters[0].instances[0]) == {"app": "it's $ecret"}
+    assert read_passwords(TOPOLOGY.clusters[0].instances[0]) == {"app": "it's! $ecret"}
     assert "$ecret" not in repr(TOPOLOGY)
 
 

@@ -129,7 +129,9 @@ def test_nothing_but_the_masked_database_is_left(server: Server, chosen: str):
     assert find_unmasked(server)
     asyncio.run(masking.rewrite_databases(host, server.port, str(server.data)))
     stop_cleanly(server)
-    asyncio.run(masking.erase_logs(host, SimpleNamespace(data=str(server.data), programs=str(server.programs))))
+    (server.data / "server.log").write_text("statement: alter role ann password 'unmasked'")
+    asyncio.run(masking.erase_logs(host, str(server.data)))
+    asyncio.run(masking.erase_wal(host, SimpleNamespace(data=str(server.data), programs=str(server.programs))))
 
     assert find_unmasked(server) == []
     server.start()
@@ -140,7 +142,9 @@ def test_nothing_but_the_masked_database_is_left(server: Server, chosen: str):
 
 def test_a_script_fails_unless_all_of_it_has_committed(server: Server):
     host, script = PlainHost(server), server.folder / "staging.sql"
+    server.sql("alter system set log_statement = 'all'", "select pg_reload_conf()")
     failures = {
+        "alter role stranger password 'secret';": "stranger",
         "select 1; update nobody set name = 'secret'; select 2;": "nobody",
         "begin; select 1;": "transaction open",
         "\\set AUTOCOMMIT off\nselect 1;": "transaction open",
@@ -152,9 +156,29 @@ def test_a_script_fails_unless_all_of_it_has_committed(server: Server):
             asyncio.run(masking.run_script(host, server.port, str(script), "postgres"))
         assert reason in str(refusal.value)
         assert "secret" not in str(refusal.value)
+    assert "secret" not in (server.folder / "log").read_text()
     script.write_text("\\set AUTOCOMMIT off\n\\connect heartbeat\ncreate table masked ();\ncommit;")
     asyncio.run(masking.run_script(host, server.port, str(script), "postgres"))
     assert server.sql("select count(*) from masked") == [(0,)]
+
+
+def test_a_partitioned_table_is_masked_through_its_parent(server: Server):
+    server.sql(
+        "create table visits (id int, name text) partition by hash (id)",
+        *(
+            f"create table visits{rest} partition of visits for values with (modulus 2, remainder {rest})"
+            for rest in "01"
+        ),
+        "insert into visits select generate_series(1, 99), 'unmasked'",
+        "analyze",
+    )
+    host, script = PlainHost(server), server.folder / "staging.sql"
+    script.write_text("update visits set name = 'person';")
+    asyncio.run(masking.run_script(host, server.port, str(script), "heartbeat"))
+    asyncio.run(masking.rewrite_databases(host, server.port, str(server.data)))
+    assert server.sql("select name, count(*), count(distinct id) from visits group by name") == [("person", 99, 99)]
+    samples = "select most_common_vals::text from pg_stats where tablename ~ '^visits' and attname = 'name'"
+    assert server.sql(samples) == [("{person}",)] * 3
 
 
 def test_an_empty_script_does_not_replace_the_stored_script(tmp_path: Path):

@@ -1,6 +1,7 @@
 """A staging copy admits no client that production refuses, and has none of production's passwords."""
 
 import asyncio
+import re
 from dataclasses import replace
 
 import psycopg
@@ -68,9 +69,12 @@ def test_no_password_of_production_stays():
             "analyze",
             "alter database heartbeat set default_transaction_read_only = on",
         )
-        asyncio.run(replace_passwords(PlainHost(server), server.port, {"app": "staging", "it's new": "x"}))
-        psycopg.connect(host="127.0.0.1", port=server.port, user="app", password="staging", dbname="postgres").close()
+        server.sql("alter system set log_statement = 'all'", "select pg_reload_conf()", database="postgres")
+        password = "it's! \\ $taging"
+        asyncio.run(replace_passwords(PlainHost(server), server.port, {"app": password, "it's new": "x"}))
+        psycopg.connect(host="127.0.0.1", port=server.port, user="app", password=password, dbname="postgres").close()
         assert server.sql("select rolname from pg_authid where rolpassword is not null") == [("app",)]
+        assert not re.search(r"taging|SCRAM-SHA-256\$", (server.folder / "log").read_text())
         options = "select srvoptions, umoptions, subconninfo from pg_foreign_server, pg_user_mapping, pg_subscription"
         assert server.sql(options) == [(["host=erp"], None, "")]
         assert server.sql("select attname from pg_stats where pg_stats::text ~ 'SCRAM-SHA-256\\$\\d'") == []

@@ -56,8 +56,7 @@ select format('orphan %s/%s', path, file)
 );
 """
 DELETE = 'cd "$0" && xargs --no-run-if-empty rm -rf --'
-# Arguments: the data directory, and PostgreSQL's programs. pg_resetwal refuses a server that was not stopped cleanly.
-ERASE_LOGS = 'cd "$0" && "$1/pg_resetwal" . && rm -rf server.log log pg_log pg_stat/pg_stat_statements.stat'
+LOGS = ("server.log", "log", "pg_log", "pg_stat/pg_stat_statements.stat")
 
 
 def read_script(file: Path) -> str:
@@ -96,7 +95,12 @@ async def rewrite_databases(host: Runner, port: int, data: str) -> None:
         await run_long(host, ["sh", "-c", DELETE, data], stdin=stdin, user="postgres", what="the deletion of files")
 
 
-async def erase_logs(host: Runner, paths: InstancePaths) -> None:
-    """Delete the WAL and the logs of a server that was stopped cleanly."""
-    argv = ["sh", "-c", ERASE_LOGS, paths.data, paths.programs]
-    await run_long(host, argv, user="postgres", what="the deletion of the WAL")
+async def erase_logs(host: Runner, data: str) -> None:
+    """Delete the logs in a stopped server's data directory, which may quote the script or production's statements."""
+    argv = ["rm", "-rf", *(f"{data}/{name}" for name in LOGS)]
+    await run_long(host, argv, user="postgres", what="the deletion of the logs")
+
+
+async def erase_wal(host: Runner, paths: InstancePaths) -> None:
+    """Delete the WAL of a stopped server; this fails unless it was stopped cleanly."""
+    await run_long(host, [f"{paths.programs}/pg_resetwal", paths.data], user="postgres", what="pg_resetwal")

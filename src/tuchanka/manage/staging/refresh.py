@@ -223,8 +223,9 @@ async def _sanitize(
         note("rewriting the tables")
         await masking.rewrite_databases(host, port, paths.data)
     await pg_ctl.stop(host, paths)
+    await masking.erase_logs(host, paths.data)
     if copy.databases:
-        await masking.erase_logs(host, paths)
+        await masking.erase_wal(host, paths)
 
 
 async def has_copy(deployment: Deployment, copy: StagingCopy) -> bool:
