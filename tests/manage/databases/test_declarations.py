@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import subprocess
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
@@ -114,6 +115,13 @@ def test_a_password_file_may_be_missing_but_not_wrong(tmp_path: Path):
     assert list_errors(folder=tmp_path, databases=ORDERS) == ["roles.app.password_file"]
     with raises_code(HostError, "file-unwritable"):
         ensure_password(Role("app", str(tmp_path / "app.password/below")))
+
+
+def test_git_ignores_a_generated_password(tmp_path: Path):
+    subprocess.run(["git", "init", "-q", tmp_path], check=True)
+    ensure_password(Role("my app", str(tmp_path / "secrets/my app*.password")))
+    status = ["git", "-C", tmp_path, "status", "--porcelain", "-uall"]
+    assert subprocess.check_output(status, text=True) == "?? secrets/.gitignore\n"
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root gives a file away")

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from tuchanka.base.errors import HostError
 from tuchanka.base.files import write_atomically
-from tuchanka.manage.install.own_files import list_role_files, password_in
+from tuchanka.manage.install.own_files import hide_from_git, list_role_files, password_in
 from tuchanka.topology.databases import Role
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.variables import is_variable
@@ -25,14 +25,16 @@ def _give_to_caller(file: Path) -> None:
 
 
 def ensure_password(role: Role) -> str:
-    """Return the password in the role's file, which is generated first if it does not exist."""
+    """Return the password in the role's file, which is generated first, out of git's sight, if it does not exist."""
     file = Path(role.password_file)
     if not (is_variable(file) or os.path.lexists(file)):
         try:
             file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            hide_from_git(file.parent, [file.name])
         except OSError as error:
             what, hint = f"can't be created: {error.strerror}", "create it, or change the role's password_file"
             raise HostError(what, where=str(file.parent), hint=hint, code="file-unwritable") from error
         write_atomically(file, f"{secrets.token_hex(24)}\n", mode=0o600)
         _give_to_caller(file)
+        _give_to_caller(file.with_name(".gitignore"))
     return password_in(file)

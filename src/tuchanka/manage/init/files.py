@@ -2,14 +2,13 @@
 
 import fcntl
 import os
-import re
 import secrets
 from collections.abc import Iterable
-from pathlib import Path, PurePath
+from pathlib import Path
 
 from tuchanka.base.errors import InputError
-from tuchanka.base.files import printable, read_text, write_atomically
-from tuchanka.manage.install.own_files import password_in
+from tuchanka.base.files import printable, write_atomically
+from tuchanka.manage.install.own_files import hide_from_git, password_in
 
 
 def locate_passphrase(topology: Path) -> Path:
@@ -28,17 +27,6 @@ def check_destination(topology: Path) -> None:
         password_in(locate_passphrase(topology))
 
 
-def _hide_from_git(directory: Path, names: Iterable[str]) -> None:
-    """Add those of these files that are below the directory to its .gitignore, unless they are listed there."""
-    file = directory / ".gitignore"
-    text = read_text(file, hint="correct or remove that file") if file.exists() else ""
-    paths = (path for path in map(PurePath, names) if not path.is_absolute() and path.parts[0] not in {"..", "~"})
-    patterns = ["/" + re.sub(r"[\\*?\[ ]", r"\\\g<0>", str(path)) for path in paths]
-    if missing := [pattern for pattern in patterns if pattern not in text.splitlines()]:
-        with file.open("a", encoding="utf-8") as appended:
-            appended.write("\n" * bool(text and not text.endswith("\n")) + "".join(f"{line}\n" for line in missing))
-
-
 def create_files(topology: Path, text: str, secret_files: Iterable[str] = ()) -> list[Path]:
     """Write the passphrase unless it exists, and the topology last, so that a killed run can be repeated.
 
@@ -50,7 +38,7 @@ def create_files(topology: Path, text: str, secret_files: Iterable[str] = ()) ->
     try:
         fcntl.flock(directory, fcntl.LOCK_EX | fcntl.LOCK_NB)
         check_destination(topology)
-        _hide_from_git(topology.parent, secret_files)
+        hide_from_git(topology.parent, secret_files)
         if not passphrase.exists():
             write_atomically(passphrase, f"{secrets.token_hex(24)}\n", mode=0o600)
             created.append(passphrase)

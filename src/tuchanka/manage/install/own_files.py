@@ -11,14 +11,14 @@ import re
 import ssl
 import stat
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from filecmp import cmp
 from functools import partial
-from pathlib import Path
+from pathlib import Path, PurePath
 from typing import Literal
 
 from tuchanka.base.errors import InputError, Problem
-from tuchanka.base.files import as_text, read_bytes
+from tuchanka.base.files import as_text, read_bytes, read_text
 from tuchanka.machines.logbook import hide
 from tuchanka.manage.install.inventory import list_required_files
 from tuchanka.manage.install.ownership import resolve_links
@@ -346,3 +346,14 @@ def _compare_required_files(topology: Topology) -> Iterator[Problem]:
             if other != local and missing.isdisjoint((other, local)) and not cmp(other, local, shallow=False):
                 what = f"{path} is already the path of the required file {other}, which has other contents"
                 yield Problem(key, what, "choose another path")
+
+
+def hide_from_git(directory: Path, names: Iterable[str]) -> None:
+    """Add those of these files that are below the directory to its .gitignore, unless they are listed there."""
+    file = directory / ".gitignore"
+    text = read_text(file, hint="correct or remove that file") if file.exists() else ""
+    paths = (path for path in map(PurePath, names) if not path.is_absolute() and path.parts[0] not in {"..", "~"})
+    patterns = ["/" + re.sub(r"[\\*?\[ ]", r"\\\g<0>", str(path)) for path in paths]
+    if missing := [pattern for pattern in patterns if pattern not in text.splitlines()]:
+        with file.open("a", encoding="utf-8") as appended:
+            appended.write("\n" * bool(text and not text.endswith("\n")) + "".join(f"{line}\n" for line in missing))
