@@ -121,7 +121,7 @@ class Archive:
     keep_s: Annotated[
         int,
         Key(
-            "the retention period for PITR, in whole days; older backups and WAL are deleted",
+            "the retention period for PITR, in whole days; backups and WAL that it does not need are deleted",
             "Duration",
             called="keep",
             default=14 * 86400,
