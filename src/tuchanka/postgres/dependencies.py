@@ -116,7 +116,7 @@ def compare_inventories(node: str, primary: str | None, inventories: Mapping[str
     if damaged := [name for name in inventory.damaged if name not in of_primary.damaged]:
         more = f" (and {len(damaged) - 1} more)" if damaged[1:] else ""
         says = printable(f"can't read the database {damaged[0]}{more}, whose files are damaged or were not restored")
-        yield Finding("dependency", says, "give that standby a new copy; see docs/how-to/trouble.md")
+        yield Finding("dependency", says, "give that standby a new copy; see docs/emergencies.md#other-symptoms")
     for need in inventory.dependencies:
         if need.kind in NEEDED_TO_START or (need.path and not need.checksum):
             continue

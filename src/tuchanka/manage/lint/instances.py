@@ -231,7 +231,7 @@ def archive_is_of_use(topology: Topology) -> Iterator[Problem]:
     if archive is None:
         if not (topology.environment.is_disposable or topology.adopted):
             what = "there are no backups, and no standby keeps data that a mistake has deleted"
-            yield Problem("archive", what, "add [archive] (docs/how-to/archive.md)", "warning")
+            yield Problem("archive", what, "add [archive] (docs/backup.md#configure-the-archive)", "warning")
         return
     if not any(instance.archive for cluster in topology.clusters for instance in cluster.instances):
         yield Problem(

@@ -65,4 +65,4 @@ def detach(
         show_advice(context, f"'tuchanka restore {replica} --force' makes it a delayed replica again")
     elif done.detached:
         show(f"{replica} is detached: send the clients to {address}")
-        show("it has no standby and no backups yet; see docs/how-to/disaster.md")
+        show("it has no standby and no backups yet; see docs/emergencies.md#both-nodes-are-lost")

@@ -35,7 +35,7 @@ def replicas(context: typer.Context) -> None:
             when = report.committed_at and f"{datetime.fromtimestamp(report.committed_at, UTC):%Y-%m-%d %H:%M:%S}"
             state = Text(report.state, "yellow" if report in wrong else "green")
             table.add_row(report.replica, report.instance, state, report.replayed or "-", when or "-")
-        show(table if reports else "the topology has no replica; see docs/how-to/replicas.md")
+        show(table if reports else "the topology has no replica; see docs/backup.md#add-a-replica")
         for report in wrong:
             remedy = f" ('tuchanka restore {report.replica}')" * (report.state == "waiting")
             show_advice(context, f"{report.instance} on {report.replica}: {report.reason}{remedy}")
