@@ -57,3 +57,6 @@ def test_the_installed_program_needs_no_checkout(wheel: Path, installed: Path, t
     run(program, "render", "files", cwd=tmp_path)
     assert (tmp_path / "files/nodes/tuchanka2a/etc/corosync/corosync.conf").is_file()
     assert (installed / "share/man/man1/tuchanka.1").is_file()
+    *_, command, page = run(program, "--help-all", cwd=tmp_path).split()
+    assert (command, Path(page).is_relative_to(installed)) == ("man", True)
+    assert "ERROR CODES" in Path(page).read_text()

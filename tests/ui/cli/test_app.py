@@ -1,6 +1,7 @@
 """The program with all its commands, and with those of one module."""
 
 import re
+import shlex
 from pathlib import Path
 
 import pytest
@@ -69,7 +70,9 @@ def test_help_all_lists_each_command_once(capsys: pytest.CaptureFixture[str]):
     text = capsys.readouterr().out
     assert sorted(re.findall(r"(?m)^  ([a-z][a-z-]*) ", text)) == sorted(commands(""))
     assert "  --without-majority  " in text
-    assert max(map(len, text.splitlines())) <= 80
+    *lines, man_command = text.splitlines()
+    assert max(map(len, lines)) <= 80
+    assert "ERROR CODES" in Path(shlex.split(man_command)[1]).read_text(encoding="utf-8")
 
 
 def test_each_help_has_room_for_its_descriptions_and_uses_the_manuals_names(capsys: pytest.CaptureFixture[str]):

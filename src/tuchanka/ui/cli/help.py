@@ -2,11 +2,15 @@
 
 import json
 import re
+import shlex
 import textwrap
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
+from tuchanka.ui.cli.options import MANUAL
+
+MAN_PAGE = MANUAL.with_name("man") / "tuchanka.1"
 WIDTH = 80
 PURPOSE = "tuchanka keeps PostgreSQL available, with automatic failover and backups."
 FIRST_SCREEN = f"""\
@@ -51,7 +55,8 @@ TASKS: Mapping[str, str] = {
 ENDING = (
     "The options may also follow the command. "
     "Exit status: 0 success, 1 a problem was found, 2 invalid input, 3 the command failed. "
-    "'man tuchanka' has all options, the JSON keys and the error codes."
+    "'man tuchanka' has all options, the JSON keys, and the codes of errors and findings. "
+    "If man does not find that page, run:"
 )
 
 
@@ -65,7 +70,7 @@ def format_all_commands() -> str:
     values = {"--lab": " DIR", "--topology": " FILE"}
     options = ((name + values.get(name, ""), f"{option['help']}.") for name, option in program["options"].items())
     parts += [_format_list("Options", options, indent=22), textwrap.fill(ENDING, WIDTH)]
-    return "\n\n".join(parts) + "\n"
+    return "\n\n".join(parts) + f"\n    man {shlex.quote(str(MAN_PAGE))}\n"
 
 
 def _format_list(heading: str, rows: Iterable[tuple[str, str]], *, indent: int) -> str:
