@@ -4,28 +4,22 @@ import inspect
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
-from itertools import groupby
 from pathlib import Path
 from typing import get_type_hints
 
 from tests.docs.figures import measured, outages
 from tests.docs.keys import fixed_keys, topology_keys
 from tests.docs.ports import PORT_COLUMNS, list_port_rows
-from tests.docs.states import list_path_rows
 from tests.docs.support import COLUMNS, list_support
 from tests.docs.tested import TESTED_COLUMNS, list_tested
 from tuchanka.cluster.alarm_rules import ALARMS
-from tuchanka.measure.analysis.checks.catalogue import EXAMINERS
-from tuchanka.measure.analysis.transactions.judge import ANOMALIES, MODELS, STRONG
 from tuchanka.measure.events.kinds import KINDS
-from tuchanka.measure.load.habits import HABITS
 from tuchanka.postgres.effective import GUARDED
 from tuchanka.stacks.pacemaker.timing.derive import KEYS, timing_of
 from tuchanka.stacks.pacemaker.timing.timeouts import PROFILES, Timing
 from tuchanka.topology.load import load
 from tuchanka.topology.values import CONTROLLED
 from tuchanka.trials.campaign.promises import CHECKED_BY
-from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.pair.faults import FAULTS as PAIR_FAULTS
 
 
@@ -53,17 +47,7 @@ def timeouts() -> str:
     return table(["key", *PROFILES, "meaning"], ([*row, hints[row[0].strip("`")].__metadata__[0]] for row in rows))
 
 
-# Faults, checks, events
-
-
-def families() -> str:
-    return table(
-        ["family", "faults"],
-        (
-            [family, ", ".join(f"`{fault.name}`" + "†" * fault.needs_command for fault in found)]
-            for family, found in groupby(CATALOGUE.values(), key=lambda one: one.family)
-        ),
-    )
+# Settings and events
 
 
 def weakening() -> str:
@@ -84,24 +68,7 @@ def events() -> Iterator[list[str]]:
         yield [f"`{kind}`", said((inspect.getdoc(event) or "").split("\n\n")[0])]
 
 
-def anomalies() -> str:
-    """Return each anomaly with its meaning and the plain models that exclude it."""
-    plain = [name for name in MODELS if name not in STRONG]
-    return table(
-        ["anomaly", "meaning", "forbidden by"],
-        (
-            [
-                f"`{name}`",
-                words,
-                ", ".join(model for model in plain if name in MODELS[model].forbids) or "strong models",
-            ]
-            for name, words in ANOMALIES.items()
-        ),
-    )
-
-
 TABLES: Mapping[str, Callable[[], str]] = {
-    "anomalies": anomalies,
     "support": lambda: table(COLUMNS, list_support()),
     "tested systems": lambda: table(TESTED_COLUMNS, list_tested()),
     "topology": topology_keys,
@@ -110,17 +77,10 @@ TABLES: Mapping[str, Callable[[], str]] = {
     "controlled parameters": lambda: ", ".join(f"`{name}`" for name in sorted(CONTROLLED)),
     "weakening settings": weakening,
     "timeouts": timeouts,
-    "node paths": lambda: table(["event", "the primary's node", "the standby's node"], list_path_rows()),
-    "families": families,
     "faults of a pair": lambda: table(
         ["fault", "effect", "exposes a client that"],
         ([f"`{fault.name}`", fault.effect, fault.exposes] for fault in PAIR_FAULTS.values()),
     ),
-    "habits": lambda: table(
-        ["habit", "each round", "invariant"],
-        ([f"`{name}`" + "†" * habit.is_heavy, habit.does, habit.invariant] for name, habit in HABITS.items()),
-    ),
-    "checks": lambda: table(["check", "guarantee"], ([one.name, one.promise] for one in EXAMINERS)),
     "events": lambda: table(["kind", "meaning"], events()),
     "alarms": lambda: table(
         ["alarm", "severity", "after", "condition"],

@@ -38,7 +38,7 @@ def is_key(path: tuple[str, ...]) -> bool:
 
 
 def test_every_key_in_a_block_exists():
-    blocks = ((page, code) for page, code in BLOCKS if "[[systems]]" not in code)  # the file of report --other-systems
+    blocks = ((page, code) for page, code in BLOCKS if "[[systems]]" not in code)  # for --other-systems
     paths = [(page, path) for page, code in blocks for path in list_paths(tomllib.loads(code))]
     assert len(paths) > 100
     assert [(page, ".".join(path)) for page, path in paths if not is_key(path)] == []

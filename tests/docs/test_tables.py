@@ -9,7 +9,7 @@ import pytest
 
 from tests.conftest import ROOT
 from tests.docs.pages import DOCUMENTS, GENERATED
-from tests.docs.tables import made
+from tests.docs.tables import TABLES, made
 from tests.golden import check_golden
 
 PAGES = {file: text for file in DOCUMENTS if GENERATED.search(text := file.read_text(encoding="utf-8"))}
@@ -23,4 +23,5 @@ def test_a_page_has_what_the_code_and_the_results_say(file: Path):
 
 def test_every_table_is_in_one_page():
     names = [name for text in PAGES.values() for _, name in GENERATED.findall(text)]
+    assert sorted(name for name in names if ": " not in name) == sorted(TABLES)
     assert len(names) == len(set(names))
