@@ -287,7 +287,7 @@ def _choose_second_repository(witness: str, option: str | None, ask: Ask) -> dic
 def _list_warnings(members: Sequence[Member]) -> Iterator[str]:
     """Yield ``init``'s warnings about two nodes and a witness: no VIP, DHCP, NAT, or an existing PostgreSQL."""
     if _find_vip_subnet(members[0].attachment, members[1].attachment) is None:
-        yield "no VIP can cross the router between the nodes, so clients list both; see docs/applications.md#choose-an-endpoint"
+        yield "no VIP can cross the router between the nodes, so clients list both; see docs/applications.md"
     for member in members:
         local = member.attachment.local
         for link in filter(None, (member.attachment, member.attachment.client)):

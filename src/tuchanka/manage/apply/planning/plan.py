@@ -149,7 +149,7 @@ async def _add_lone_pairs(deployment: Deployment, plan: Plan, *, is_replacing_no
     if not is_replacing_node:
         what = "is running alone, so apply only updates programs and timeouts on the machines that it can reach"
         for name in alone:
-            hint = f"run 'tuchanka restore {name}', and then apply again; for a lost node, see docs/operate.md#replace-a-node"
+            hint = f"run 'tuchanka restore {name}', and then apply again; for a lost node, see docs/emergencies.md"
             warnings.append(Problem(name, what, hint, "warning"))
     return replace(plan, alone=alone, warnings=tuple(warnings))
 

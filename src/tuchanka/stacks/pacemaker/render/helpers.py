@@ -115,7 +115,7 @@ def _format_settings(cluster: Cluster, timing: Timing, *, is_adopted: bool) -> I
     """
     instances = () if is_adopted else cluster.instances
     by_name = sorted(instances, key=lambda instance: instance.name)
-    yield "# Settings of the helpers on this node, NAME=value: see docs/reference/failover.md of tuchanka."
+    yield "# Settings of the helpers on this node, NAME=value: see node/agent/README.md of tuchanka."
     yield from (f"MAX_LAG_{instance.name}={instance.max_lag_bytes}" for instance in by_name if instance.max_lag_bytes)
     yield f"FIRST_AID_HANG_S={timing.hang_timeout_s}"
     yield f"FIRST_AID_STORAGE_S={timing.storage_timeout_s}"
