@@ -1,6 +1,7 @@
 """Each path and each port of a machine has one owner."""
 
 import re
+from fnmatch import fnmatchcase
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -282,3 +283,14 @@ ca_file = "{MINE}"
         secrets.update(configuration_of(topology.clusters[0]).secret_files(deployment) if name == "pg1" else ())
         assert secrets <= {owned.path for owned in list_paths(topology, name)}
         assert {*list_installed_files(topology, name)} - {*machine_files(topology, name)} <= secrets
+
+
+def test_every_state_file_in_the_readme_is_in_the_inventory():
+    page = (ROOT / "src/tuchanka/node/README.md").read_text(encoding="utf-8").partition("## State files")[2]
+    page = page.replace("`DATA", "`/var/lib/postgresql/17/shop").replace("INSTANCE", "shop").replace("PORT", "5432")
+    replica = '[clusters.prod.replicas.far]\naddress = "10.78.0.1"\nsite = "dc3"\n'
+    topology = parse(f"{PACEMAKER}{ARCHIVE}second.directory = '/mnt/second'\n{replica}[metrics]", "/my.toml")
+    paths = (*list_paths(topology, "pg1"), *list_paths(topology, "far"))
+    owners = [owned.path.split("/") for owned in paths if owned.kind != "reserved"]
+    for path in re.findall(r"^\| `(/[^`]+)`", page, re.MULTILINE):
+        assert any(all(map(fnmatchcase, path.split("/"), owner, strict=False)) for owner in owners), path

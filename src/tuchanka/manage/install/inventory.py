@@ -55,6 +55,7 @@ BESIDE_DATA = (
         ".pages",
         ".pages.new",
         ".wal-hole",
+        ".own-files",
         f"{KEPT}*",
     ),
     *(".aside", ".aside.*", ".check", ".check.*", ".tablespaces", ".copy", ".upgrade"),
