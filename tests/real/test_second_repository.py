@@ -10,6 +10,7 @@ from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, RealLab, wait_for
 from tests.real.pairs import EXAMPLE, run_with, start_pair
 from tests.real.test_recovery import REPOSITORY, RESTORE, assert_recovered, have_accident
+from tuchanka.services.base import TLS_KEY
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -41,7 +42,7 @@ def test_the_repository_server_sees_no_other_file_of_its_user(pair: RealLab) -> 
     for path in others:
         pair.execute("witness", "install", "--owner=postgres", "/etc/hostname", path)
     pid = pair.execute("witness", "systemctl", "show", "--value", "--property=MainPID", "archive-repository")
-    paths = [f"/proc/{pid}/root{path}" for path in (REPOSITORY, *others, "/proc/self")]
+    paths = [f"/proc/{pid}/root{path}" for path in (REPOSITORY, *others, TLS_KEY, "/proc/self")]
     assert pair.execute("witness", "sh", "-c", 'ls -d "$@" 2>&-; true', "ls", *paths).split() == paths[:1]
 
 

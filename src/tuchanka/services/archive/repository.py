@@ -142,5 +142,14 @@ def _fill(topology: Topology, template: str) -> str:
     """Render a Jinja template for the pgBackRest repository host, with the archive's paths and the server's files."""
     path = archive_of(topology).path
     values = {"path": path, "marker": f"{path}/{MARKER}", "config": REPOSITORY_CONF, "full_percent": FULL_PERCENT}
-    files = (*repository_confs(topology), TLS_CERTIFICATE, TLS_KEY, LAB_CA)
-    return fill(PACKAGE, template, name=topology.name, unit=UNIT, files=files, policies=OPENSSL_POLICIES, **values)
+    files = (*repository_confs(topology), TLS_CERTIFICATE, LAB_CA)
+    return fill(
+        PACKAGE,
+        template,
+        name=topology.name,
+        unit=UNIT,
+        key=TLS_KEY,
+        files=files,
+        policies=OPENSSL_POLICIES,
+        **values,
+    )
