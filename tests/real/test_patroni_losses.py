@@ -8,10 +8,13 @@ from pathlib import Path
 import pytest
 
 from tests.real.conftest import Watched
-from tests.real.lab import CLUSTER, UP_S, RealLab, new_lab, wait_for
+from tests.real.lab import CLUSTER, INSTANCE, UP_S, RealLab, new_lab, wait_for
+from tests.real.pairs import start_pair
+from tests.real.test_recovery import ARCHIVE, RESTORE, have_accident
 from tests.stacks.patroni.clusters import EXAMPLE
-from tests.topologies import ASYNCHRONOUS
+from tests.topologies import ASYNCHRONOUS, add_keys
 from tuchanka.node.guard.main import UNKNOWN
+from tuchanka.topology.examples import locate_example
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -82,3 +85,22 @@ def test_a_primary_that_cannot_write_or_fork_is_replaced(watched: Watched, tmp_p
     trials = json.loads((tmp_path / "out/summary.json").read_text())["trials"]
     assert [(trial["recovered"], trial["dual_primary_s"]) for trial in trials] == 3 * [(True, 0)]
     assert UNKNOWN not in (tmp_path / "out/history.jsonl").read_text()
+
+
+def test_three_nodes_acknowledge_no_commit_that_only_the_primary_has(watched: Watched, tmp_path: Path) -> None:
+    assert watched
+    third = 'patroni.profile = "tight"\nnodes.tuchanka2c = { address = "192.168.98.13", site = "dc4" }\n'
+    text = add_keys(locate_example("patroni").read_text(), cluster=third) + ARCHIVE
+    with start_pair(text, tmp_path) as lab:
+        lab.run("archive", "backup", INSTANCE)
+        lab.run(*RESTORE, have_accident(lab), seconds=UP_S)
+        wait_for(lab.is_healthy, "a healthy cluster", every=1)
+        primary = lab.primary
+        standbys = [node["name"] for node in lab.state()["nodes"] if node["name"] != primary]
+        for standby in standbys:
+            lab.execute(standby, "systemctl", "stop", f"patroni@17-{INSTANCE}")
+        wait_for(lambda: "tuchanka2" not in lab.sql(primary, "show synchronous_standby_names"), "Patroni", every=1)
+        assert lab.sql(primary, "show synchronous_standby_names") != ""
+        lab.run("restore", standbys[0])
+        lab.sql(primary, "insert into orders values (4)")
+        lab.run("up", seconds=UP_S)

@@ -1,6 +1,8 @@
 """An omitted key gives the safest cluster that the other keys allow, and a key names each weaker behaviour."""
 
+import re
 from dataclasses import replace
+from pathlib import PurePath
 
 import pytest
 
@@ -9,6 +11,7 @@ from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.folder import with_version
 from tuchanka.manage.lint.topology import lint
 from tuchanka.postgres.config import synchronous_standby_names
+from tuchanka.services.base import TLS_KEY
 from tuchanka.topology.differ import find_key_changes
 from tuchanka.topology.examples import locate_example
 from tuchanka.topology.failover import Synchronous
@@ -97,6 +100,17 @@ def test_check_warns_of_commits_that_one_site_can_confirm(cluster: str, mode: st
     assert (is_warned(f"synchronous.{mode}\n"), is_warned("")) == (True, False)
 
 
+@pytest.mark.parametrize("sites", ["abc", "aabb"])
+def test_patroni_commits_on_one_of_several_nodes_only_with_a_key(sites: str):
+    def is_strict(keys: str) -> bool:
+        files = machine_files(parse(add_keys(render_addresses(sites), cluster=PATRONI + keys), "my.toml"), "pg1")
+        return "synchronous_mode_strict: true" in files["/etc/patroni/17-shop.yml"].content
+
+    assert (is_strict(""), is_strict("patroni.synchronous_mode_strict = false\n")) == (True, False)
+    warnings = list_problems(add_keys(render_addresses(sites), cluster=PATRONI), "warning")
+    assert [key for key in warnings if "synchronous" in key] == []
+
+
 def test_an_adopted_cluster_has_only_what_its_file_says():
     cluster = resolve(PAIR.replace('network.subnet = "10.77.0.0/24"\n', ""))
     (instance,) = cluster.instances
@@ -143,3 +157,26 @@ def test_patroni_requires_a_watchdog_and_changes_nothing_without_tls():
     assert ("mode: required" in config.replace('"', ""), "METHODS=GET HEAD OPTIONS\n" in relay) == (True, True)
     config, relay = render('patroni = { watchdog = "automatic", plain_api = true }\n')
     assert ("mode: automatic" in config.replace('"', ""), "METHODS" in relay) == (True, False)
+
+
+def test_patroni_deletes_no_data_directory_by_itself():
+    files = machine_files(parse(add_keys(PAIR, cluster=PATRONI), "my.toml"), "pg1")
+    assert (
+        re.findall(r"remove_data_directory_on_\w+: (\w+)", files["/etc/patroni/17-shop.yml"].content) == ["false"] * 2
+    )
+
+
+def test_unarchived_wal_has_a_limit_only_with_a_key():
+    def list_limits(keys: str) -> list[str]:
+        files = machine_files(parse(PAIR + ARCHIVE + keys, "my.toml"), "pg1").values()
+        return [line for file in files for line in file.content.splitlines() if line.startswith("LIMIT=")]
+
+    assert (list_limits(""), list_limits('limit = "25%"')) == ([], ["LIMIT=25%"])
+
+
+def test_the_repositorys_server_sees_neither_the_hosts_files_nor_its_own_key():
+    unit = machine_files(parse(PAIR + ARCHIVE, "my.toml"), "qw")["/etc/systemd/system/archive-repository.service"]
+    assert "TemporaryFileSystem=/:ro" in unit.content
+    visible = " ".join(re.findall(r"(?m)^Bind\w+=(.*)", unit.content)).split()
+    assert [path for path in visible if path.startswith("/var")] == ["/var/lib/postgresql/archive/prod"]
+    assert not any(PurePath(TLS_KEY).is_relative_to(path.removeprefix("-")) for path in visible)

@@ -83,6 +83,12 @@ CHANGED_DEFAULTS = (
         "automatic",
         "a node without a working watchdog is not promoted; the change restarts Patroni, with a switchover",
     ),
+    ChangedDefault(
+        CLUSTER,
+        "patroni.synchronous_mode_strict",
+        False,
+        "commits wait while no standby streams, so no acknowledged commit is on one node only",
+    ),
     ChangedDefault(CLUSTER, "patroni.plain_api", True, "the REST API answers only GET, HEAD and OPTIONS without TLS"),
     ChangedDefault(
         INSTANCE,

@@ -96,6 +96,8 @@ class ClusterDefaults:
             Patroni() if self._is_pacemaker or self._is_adopted else Patroni(watchdog="required", plain_api="read")
         )
         keys = table.model_dump(exclude={"profile", "watchdog", "plain_api"}, exclude_none=True)
+        if self._is_strict_by_default():
+            keys.setdefault("synchronous_mode_strict", True)
         watchdog, plain_api = choose(table.watchdog, default.watchdog), choose(table.plain_api, default.plain_api)
         return Patroni(table.profile, watchdog, keys, plain_api)
 
@@ -145,6 +147,12 @@ class ClusterDefaults:
     def derive_privileged_clients(self, instance: Table) -> bool:
         """Return whether ``postgres`` and the cluster's roles may log in from the clients' networks."""
         return choose(instance.privileged_clients, self._is_adopted)
+
+    def _is_strict_by_default(self) -> bool:
+        """Return whether Patroni's commits wait for a lost standby, as they do unless an instance has two copies."""
+        synchronous = filter(self.derive_synchronous, self.cluster.instances.values())
+        fewest = min((len(self.list_copies(instance)) for instance in synchronous), default=0)
+        return fewest > 2 and not (self._is_pacemaker or self._is_adopted)
 
     def _count_neighbours(self, copies: Sequence[str]) -> int:
         """Return the most standbys that a primary has in its own site; 0 if all copies are in one site."""

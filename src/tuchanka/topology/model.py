@@ -124,7 +124,10 @@ ONLY_IN_THE_FILE: Mapping[type, Mapping[str, tuple[type, Key]]] = {
         ),
         "synchronous_mode_strict": (
             bool,
-            Key("block commits while there is no synchronous standby; by default false", default=None),
+            Key(
+                "block commits while there is no synchronous standby; by default true with three or more copies",
+                default=None,
+            ),
         ),
     },
     types.Cluster: {

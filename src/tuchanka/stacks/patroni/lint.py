@@ -132,14 +132,9 @@ def _synchronous(key: str, instance: Instance, synchronous: Synchronous, setting
         yield describe_fallback(
             f"{key}.synchronous.fallback", "Patroni", standby_s=lost_s, primary_s=failover.seconds
         )
-    elif settings.synchronous_mode_strict and synchronous.count == len(instance.nodes) - 1:
-        what = "synchronous_mode_strict: the loss of any standby, and so every failover, blocks commits"
-        yield Problem(
-            f"{key}.synchronous.count",
-            what,
-            "lower the count, add a node, or remove synchronous_mode_strict",
-            "warning",
-        )
+    elif settings.synchronous_mode_strict and len(instance.nodes) == 2:  # Patroni lowers a higher count by itself
+        what = "synchronous_mode_strict: the loss of the standby, and so every failover, blocks commits"
+        yield Problem(f"{key}.synchronous.count", what, "add a node, or remove synchronous_mode_strict", "warning")
     elif not settings.synchronous_mode_strict:
         what = (
             "without a standby the primary continues alone: its commits are then on one node only, and no other "

@@ -68,8 +68,8 @@ def serves(cluster: Cluster, instance: Instance, left: Collection[str], *, witne
     """
     copies = [node for node in instance.nodes if node in left]
     waited_for = instance.synchronous.count if instance.synchronous and not instance.is_pair else 0
-    if cluster.traits.drops_lost_synchronous and not cluster.patroni.keys.get("synchronous_mode_strict"):
-        waited_for = 0  # without a standby Patroni has the primary go on alone
+    if cluster.traits.drops_lost_synchronous:  # Patroni waits for the standbys that are left; if strict, for one
+        waited_for = min(waited_for, int(cluster.patroni.keys.get("synchronous_mode_strict", False)))
     return quorate(cluster, left, witness=witness) and len(copies) > waited_for
 
 
