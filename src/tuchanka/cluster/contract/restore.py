@@ -105,7 +105,8 @@ class Restorer(Protocol):
     ) -> ColdStart | None:
         """Power the machines on, and plan which stopped copies to promote in a cluster without a running copy.
 
-        ``purpose`` is the calling command. Return ``None`` if no choice can lose data.
+        ``purpose`` is the calling command. Return ``None`` if there is nothing to choose, because each instance has a
+        primary or the stack picks the copy itself.
         """
 
     async def plan_restore(

@@ -124,7 +124,10 @@ def record_measurement(folder: Path, node: str, measurement: Measurement) -> Non
 
 
 def record_begun(folder: Path, text: str, topology: Topology) -> None:
-    """Record the watchdog reset factors of a change to the topology ``text``, before it touches a server."""
+    """Record how late the watchdogs are assumed to fire, before a change to the topology ``text`` touches a server.
+
+    An interrupted change is resumed with the same factors (the time until a reset, divided by the timeout).
+    """
     record = read_record(folder)
     _write(folder, replace(record, begun={**record.begun, _hash(text): factors_of(topology)}))
 

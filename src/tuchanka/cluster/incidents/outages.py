@@ -131,9 +131,12 @@ class _Course:
         self.logged: set[str] = set()
 
     def follow(self, event: NodeEvent) -> None:
-        """Update the primary, the evidence of its failure, and the outages from the next event in time."""
+        """Update the primary, the evidence of its failure, and the outages from the next event in time.
+
+        A server is "writable" when it has been promoted, and "serving" when clients can reach it.
+        """
         self.logged.add(event.node)
-        if event.kind == "created":  # the server of the setup has had no clients
+        if event.kind == "created":  # a newly created instance has had no clients to interrupt
             self.primary, self.signs, self.is_serving = "", [], False
         elif event.kind == "writable":
             self._note_opening(event)

@@ -197,7 +197,10 @@ async def restore_aside(
 
 
 async def discard_aside(deployment: Deployment, instance: Instance, node: str, progress: Progress) -> bool:
-    """Delete the temporary server and the copy of an unfinished recovery; say whether the node had either."""
+    """Delete both data directories that a recovery can create beside a node's own; say whether either existed.
+
+    One belongs to the temporary server of ``--aside``, and the other to an unfinished recovery of the live instance.
+    """
     with progress.step("discard", node):
         places = describe_place(instance, node, "aside"), describe_place(instance, node)
         return any(await together(*(temporary.discard_aside(deployment.machine(node), place) for place in places)))

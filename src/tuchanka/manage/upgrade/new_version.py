@@ -173,7 +173,11 @@ async def make_standbys(deployment: Deployment, new: Instance, primary: str, not
 
 
 async def start_servers(deployment: Deployment, new: Instance, primary: str, names: tuple[str, ...]) -> None:
-    """Start another major version outside the stack on the nodes ``names``; all but ``primary`` are standbys."""
+    """Start another major version outside the stack on the nodes ``names``; all but ``primary`` are standbys.
+
+    The servers neither archive nor wait for a standby. ``primary`` ignores ``primary_conninfo``, and receives the old
+    version's rows by logical replication.
+    """
     address = deployment.topology.machine(primary).address
     source = f"host={address} port={new.port} user={new.paths.replicator} passfile={PASSWORD_FILE}"
     source += format_required_tls(new)

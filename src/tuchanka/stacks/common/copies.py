@@ -126,7 +126,11 @@ def _render_socket_probe(instance: Instance) -> str:
 
 
 def read_answers(shown: Mapping[str, str]) -> dict[str, Answer]:
-    """Parse the output of ``sections`` into instance → its server's answer; a truncated answer is left out."""
+    """Return instance → its server's state, or why it gave none, from a node's probes; truncated JSON is left out.
+
+    ``shown`` maps "sql INSTANCE" to psql's output, "other INSTANCE" to the data directory of a foreign server on the
+    port, and "socket INSTANCE" to a removed socket. A ``closed`` standby streams, but accepts no connections yet.
+    """
     answers: dict[str, Answer] = {}
     for heading, text in shown.items():
         kind, _, name = heading.partition(" ")

@@ -68,9 +68,9 @@ async def _start_cold(deployment: Deployment, cluster: Cluster, away: Collection
 async def start_copy(deployment: Deployment, instance: Instance, node: str, primary: str, note: Note) -> None:
     """In a node's replacement, start the standby on the new ``node`` outside Pacemaker, and wait until it streams.
 
-    If it can't, it gets another base backup. pair-keeper, the daemon that picks the synchronous standby, is then told
-    its name on the node that stays. Only a two-node synchronous instance needs this: others have standbys that
-    confirm their commits meanwhile, or promise no second copy.
+    If it can't, it gets another base backup. The node that is not replaced, the instance's last, then gets the new
+    node's name, so that it can make that standby synchronous. Only a two-node synchronous instance needs this: others
+    have standbys that confirm their commits meanwhile, or promise no second copy.
     """
     if not instance.is_pair:
         return

@@ -176,10 +176,10 @@ async def start_etcd(deployment: Deployment, cluster: Cluster, note: Note = lamb
     for node in voters:
         if node not in up:
             await replace_member(deployment, cluster, up[0], node)
-    await _take_writes(deployment, cluster, up[0], note)
+    await _free_etcd_space(deployment, cluster, up[0], note)
 
 
-async def _take_writes(deployment: Deployment, cluster: Cluster, by: Node, note: Note) -> None:
+async def _free_etcd_space(deployment: Deployment, cluster: Cluster, by: Node, note: Note) -> None:
     """If etcd is at or near its quota, free space through the member ``by``, and wait until it has enough."""
     if not (await observe(deployment, cluster)).full:
         return
@@ -383,9 +383,9 @@ async def _rejoin_etcd(deployment: Deployment, cluster: Cluster, node: Node, not
         _refuse_slow_member(node, outcome)
         if outcome == "failed" and state.quorum.quorate and 2 * len(others) > len(voters):
             await replace_member(deployment, cluster, others[0], node)
-    # The store of a new member may be larger than that of the others.
+    # A new member's database may be larger than the others', and exceed etcd's quota.
     if state.quorum.quorate and others:
-        await _take_writes(deployment, cluster, others[0], note)
+        await _free_etcd_space(deployment, cluster, others[0], note)
 
 
 async def repair(deployment: Deployment, cluster: Cluster, note: Note, node: str | None = None) -> PatroniState:
