@@ -18,6 +18,7 @@ from tuchanka.topology.instance import Instance
 LANES = 4
 """So many sessions read the databases at the same time."""
 FIRST_USER_OID = 16384
+GRANT = "array[case grantee when 0 then '' else pg_get_userbyid(grantee) end, privilege_type]::text[]"
 SERVER = f"""
 select to_regclass('cron.job') is not null as has_cron \\gset
 \\set jobs null
@@ -35,18 +36,17 @@ select jsonb_build_object('jobs', :jobs,
  'databases', (select jsonb_object_agg(datname, jsonb_build_object(
    'owner', pg_get_userbyid(datdba), 'encoding', pg_encoding_to_char(encoding), 'locale', datcollate,
    'is_open', datallowconn and datconnlimit <> -2, 'is_following', {MARKED},
-   'grants', array(select array[coalesce(rolname, ''), privilege_type]::text[]
-     from aclexplode(coalesce(datacl, acldefault('d', datdba))) left join pg_authid r on r.oid = grantee
-     where grantor = datdba)))
+   'grants', array(select {GRANT} from aclexplode(coalesce(datacl, acldefault('d', datdba))) where grantor = datdba)))
   from pg_database d));
 """
 """A connection limit of -2 marks a database whose DROP was interrupted."""
 CONTENTS = f"""
-with owner as (select oid from pg_roles where rolname = {{owner}}),
+with owner as (select oid from pg_authid where rolname = {{owner}}),
  relations as (
   select c.oid, relkind, relowner, relnamespace, relacl from pg_class c
   where c.oid >= {FIRST_USER_OID} and relkind in ('r', 'p', 'v', 'm', 'f', 'S') and relpersistence <> 't'
-   and not exists (select from pg_depend where (classid, objid, deptype) = ('pg_class'::regclass, c.oid, 'e'))),
+   and c.oid not in (select objid from pg_depend
+    where refclassid = 'pg_extension'::regclass and classid = 'pg_class'::regclass and deptype = 'e')),
  objects (kind, name, owner, acl) as (
   select case relkind when 'S' then 'sequence' else 'table' end, oid::regclass::text, relowner, relacl
    from relations where relowner in (table owner)
@@ -61,9 +61,7 @@ select jsonb_build_object('database', current_database(),
  'foreign_tables', array(select oid::regclass::text from relations
    where relowner not in (table owner) and relkind <> 'S' order by 1),
  'objects', array(select jsonb_build_object('kind', kind, 'names', names, 'grants', array(
-    select array[coalesce(rolname, ''), privilege_type]::text[]
-    from aclexplode(nullif(acl, '{{{{}}}}')::aclitem[])
-     left join pg_roles r on r.oid = grantee where grantor = owner))
+    select {GRANT} from aclexplode(nullif(acl, '{{{{}}}}')::aclitem[]) where grantor = owner))
   from (select kind, owner, acl::text, array_agg(name order by name) filter (where name is not null) as names
    from objects group by kind, owner, acl::text, name is null, name = 'public' order by 1, 4) alike));
 """
@@ -137,31 +135,38 @@ def render_connect(database: str) -> str:
     return f"\\connect -reuse-previous=on {identifier(format_dbname(database))}\n{OPENING};\n"
 
 
+async def _ask(primary: Runner, instance: Instance, statements: str) -> list[Any]:
+    """Return the JSON objects that the statements print, one in each line."""
+    paths = instance.paths
+    done = await psql(primary, instance.port, statements, programs=paths.programs, sockets=paths.sockets)
+    return [json.loads(line) for line in done.stdout.split("\n") if line.startswith("{")]
+
+
 async def read_catalog(primary: Runner, instance: Instance) -> Catalog:
-    """Read the roles and databases of the instance's server, and the contents of the declared databases."""
-
-    async def ask(statements: str) -> list[Any]:
-        paths = instance.paths
-        done = await psql(primary, instance.port, statements, programs=paths.programs, sockets=paths.sockets)
-        return [json.loads(line) for line in done.stdout.split("\n") if line.startswith("{")]
-
-    (server,) = await ask(SERVER)
+    """Read the roles, the jobs and the databases of the instance's server, without the databases' contents."""
+    (server,) = await _ask(primary, instance, SERVER)
     databases = {
         name: ExistingDatabase(**facts | {"grants": _parse_grants(facts["grants"])})
         for name, facts in server["databases"].items()
     }
+    roles = {name: _parse_role(facts) for name, facts in server["roles"].items()}
+    return Catalog(roles, databases, frozenset(map(tuple, server["jobs"] or ())))
+
+
+async def add_contents(primary: Runner, instance: Instance, catalog: Catalog) -> Catalog:
+    """Return the catalog with the contents of the instance's declared databases."""
+    databases = dict(catalog.databases)
     queries = [
         f"{render_connect(database.name)}set jit = off;{CONTENTS.format(owner=literal(database.owner))}"
         for database in instance.databases
         if (existing := databases.get(database.name)) and existing.is_open and not existing.is_following
     ]
     scripts = filter(None, ("".join(queries[lane::LANES]) for lane in range(LANES)))
-    for answers in await together(*map(ask, scripts)):
+    for answers in await together(*(_ask(primary, instance, script) for script in scripts)):
         for answer in answers:
             name = answer["database"]
             databases[name] = replace(databases[name], contents=_parse_contents(answer))
-    roles = {name: _parse_role(facts) for name, facts in server["roles"].items()}
-    return Catalog(roles, databases, frozenset(map(tuple, server["jobs"] or ())))
+    return replace(catalog, databases=databases)
 
 
 def _parse_grants(pairs: Sequence[Sequence[str]]) -> Grants:

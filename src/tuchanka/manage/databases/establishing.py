@@ -3,19 +3,19 @@
 import asyncio
 import os
 import re
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from tuchanka.base.connections import CONFIGURED_PATH
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.base.quoting import identifier, literal
 from tuchanka.base.runner import Runner
-from tuchanka.base.waiting import wait_until
+from tuchanka.base.waiting import both, wait_until
 from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.declarations import read_declarations, record_declarations
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.manage.databases.catalog import Catalog, read_catalog, render_connect
+from tuchanka.manage.databases.catalog import Catalog, ExistingRole, add_contents, read_catalog, render_connect
 from tuchanka.manage.databases.comparison import find_changes
 from tuchanka.manage.databases.model import Change, Situation
 from tuchanka.manage.databases.passwords import ensure_password, read_passwords
@@ -43,6 +43,12 @@ RETRY_S = 120.0
 PASSES = 5
 
 
+def _compare_passwords(instance: Instance, roles: Mapping[str, ExistingRole]) -> dict[str, bool]:
+    """Say for each of the existing ``roles`` with a password file whether it has that password."""
+    passwords = read_passwords(instance).items()
+    return {name: has_password(name, roles[name].verifier, password) for name, password in passwords if name in roles}
+
+
 async def observe_instance(
     primary: Runner | None, topology: Topology, instance: Instance, folder: Path, begun: Sequence[Instance] = ()
 ) -> Situation:
@@ -50,16 +56,11 @@ async def observe_instance(
 
     ``folder`` is the state folder, and ``begun`` are the instance's versions in unfinished changes.
     """
-    catalog = await read_catalog(primary, instance) if primary else Catalog()
-
-    def compare_passwords() -> dict[str, bool]:
-        passwords = read_passwords(instance).items()
-        roles = catalog.roles
-        return {
-            name: has_password(name, roles[name].verifier, password) for name, password in passwords if name in roles
-        }
-
-    matches = await asyncio.to_thread(compare_passwords)
+    catalog, matches = Catalog(), dict[str, bool]()
+    if primary:
+        catalog = await read_catalog(primary, instance)
+        hashing = asyncio.to_thread(_compare_passwords, instance, catalog.roles)
+        catalog, matches = await both(add_contents(primary, instance, catalog), hashing)
     has_directory = topology.accounts.directory is not None
     return Situation(instance, read_declarations(folder, instance.name), catalog, matches, begun, has_directory)
 
