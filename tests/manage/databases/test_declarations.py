@@ -185,10 +185,12 @@ def test_the_access_of_a_reverted_change_is_removed():
     assert removed == [('revoke "orders_readers" from "ann"',)]
 
 
-def decide(*origins: str, **options: bool):
+def decide(*origins: str, alone: tuple[str, ...] = (), **options: bool):
     topology = declare(databases=ORDERS)
     drift = tuple(Difference("shop", "database", origin, origin, "nothing", ("words",)) for origin in origins)
-    return decide_steps(Plan(differences=drift, primaries={"shop": "pg1"}), topology, topology, **options)
+    return decide_steps(
+        Plan(differences=drift, primaries={"shop": "pg1"}, alone=alone), topology, topology, **options
+    )
 
 
 def test_manual_changes_need_a_take_over_and_removals_need_prune():
@@ -200,6 +202,11 @@ def test_manual_changes_need_a_take_over_and_removals_need_prune():
     with raises_code(DeploymentError, "needs-prune", "shop.*--prune"):
         decide("removed", take_over=True)
     assert decide("removed", prune=True).steps
+
+
+def test_a_password_can_be_changed_while_the_pair_runs_alone():
+    work = decide("given", alone=("prod",), take_over=True)
+    assert (work.steps, work.left, work.serving) == ((ChangeDatabases("prod", "shop", ("given",)),), (), ())
 
 
 def compare(folder: Path, plan: Plan, **keys) -> tuple[Plan, list[str]]:

@@ -121,6 +121,7 @@ def order_lone_update(change: TopologyChange) -> Iterator[Step]:
     yield from updates.plan_program_updates(change)
     for name in change.plan.alone:
         yield from updates.plan_lone_timeouts(change, change.desired.cluster(name))
+    yield from _plan_databases(change)  # a leaked password can't wait for the standby
 
 
 def order_pause(change: TopologyChange, paused: Sequence[Cluster]) -> Iterator[Step]:

@@ -1,5 +1,6 @@
 """The step that changes an instance's declared databases and roles."""
 
+from collections.abc import Collection
 from dataclasses import dataclass
 from typing import override
 
@@ -16,6 +17,11 @@ class ChangeDatabases(ClusterStep):
     taken_over: tuple[str, ...]
     summary = "change the databases and roles of {step.instance}"
     needs_healthy_cluster = is_measured = False  # it needs only a primary, and interrupts no client
+
+    @override
+    def list_subjects(self) -> Collection[tuple[str, str]]:
+        """Return the instance with each role or database whose manual changes the step reverts."""
+        return [(self.instance, subject) for subject in self.taken_over]
 
     @override
     def uses_extensions_of(self, instance: str) -> bool:
