@@ -121,7 +121,9 @@ def test_applications_work_through_the_pooler_a_failover_and_a_recovery(cluster:
             assert not any(secret in text for text in (*journals, *logs))
 
         lab.sql(lab.primary, 'drop database "my chat" with (force)')
-        wait_for(lambda: "my chat" in lab.run("status", status=None).stdout, "the finding", every=2)
+        wait_for(
+            lambda: "has lost the declared database" in lab.run("status", status=None).stdout, "the finding", every=2
+        )
         lab.run("archive", "restore", INSTANCE, "--yes", "--lsn", before_chat, seconds=UP_S)
         assert "has vanished" in admin.apply(first + CHAT, "--take-over", status=1)
         assert lab.sql(lab.primary, "select count(*) from pg_database where datname = 'my chat'") == "0"
