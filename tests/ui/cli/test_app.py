@@ -61,7 +61,7 @@ def test_the_help_fits_one_screen(arguments: list[str], status: int, capsys: pyt
     assert lines[0].startswith("tuchanka keeps PostgreSQL available")
     assert len(lines) < 24  # the prompt takes the last line
     assert max(map(len, lines)) <= 80
-    named = {line.split()[0].rstrip(",") for line in lines if line.startswith("  ")}
+    named = {line.split()[0].rstrip(",") for line in lines if re.match(r"  \w", line)}
     assert {"init", "status", "switchover", "restore"} <= named <= set(commands(""))
 
 

@@ -18,7 +18,8 @@ FIRST_SCREEN = f"""\
 Usage: tuchanka COMMAND [ARGUMENTS]; the topology is ./my.toml by default.
 
 Deploy and change
-  init pg1 pg2 qw    write my.toml for two nodes and a witness
+  init pg1 pg2 qw --instance shop
+                     write my.toml for two nodes and a witness
   plan, apply        show what my.toml would change, then change it
 Watch and connect
   status             show the roles, the problems and how to fix them
