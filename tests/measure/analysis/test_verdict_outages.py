@@ -69,6 +69,18 @@ def test_writes_away_again_at_the_end() -> None:
     assert "no write was acknowledged at the end" in verdict.problem
 
 
+@pytest.mark.parametrize(
+    ("seconds", "outcome", "fails"),
+    [(0.7, "indeterminate", False), (0.7, "refused", True), (3, "indeterminate", True)],
+)
+def test_a_brief_stall_in_which_the_recording_ends_is_no_failure(seconds: float, outcome: str, fails: bool) -> None:
+    start = max(event.due for event in power_loss() if isinstance(event, Write)) - seconds
+    verdict = one(
+        change(power_loss(), Write, lambda write: replace(write, outcome=outcome) if write.due > start else write)
+    )
+    assert (verdict.service.later_outages, "at the end" in verdict.problem) == (1, fails)
+
+
 def test_an_outage_twice_counts_to_its_last_end() -> None:
     verdict = one(
         change(

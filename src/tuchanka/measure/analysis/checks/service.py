@@ -3,13 +3,15 @@
 from collections.abc import Iterable
 
 from tuchanka.measure.analysis.checks import Judgement, judged
-from tuchanka.measure.analysis.outages import HANGING_S, caused, longest_gap, outages, reads
+from tuchanka.measure.analysis.outages import HANGING_S, Outage, caused, longest_gap, outages, reads
 from tuchanka.measure.analysis.roles import redundancy
 from tuchanka.measure.analysis.trial_record import TrialRecord
 from tuchanka.measure.events.kinds import RecorderLate, RejoinAwaited, Write
 
 # A recorder that started no test write for this long could have missed a whole outage.
 BLIND_S = 1.0
+END_S = 2.0
+"""The recording can end during a brief stall, which shows no more than the same stall would a moment earlier."""
 
 
 def blind_s(trial: TrialRecord) -> float | None:
@@ -34,6 +36,12 @@ def watched(trial: TrialRecord) -> Judgement:
     )
 
 
+def _is_brief_stall(trial: TrialRecord, outage: Outage) -> bool:
+    """Say whether the trial's last outage has only unanswered writes, which were started within ``END_S``."""
+    stalled = [write for write in trial.writes if write.seq >= outage.first]
+    return stalled[-1].due - outage.began < END_S and all(write.outcome == "indeterminate" for write in stalled)
+
+
 def writes(trial: TrialRecord) -> Judgement:
     """Check that the test writes resumed after the fault, and were still acknowledged at the end of the trial."""
     unended = [outage for outage in outages(trial.writes) if outage.over is None]
@@ -41,7 +49,8 @@ def writes(trial: TrialRecord) -> Judgement:
     if last and last[0].over is None:
         return Judgement("violated", "writes never came back")
     unknown = [] if trial.writes else ["no write was attempted"]
-    return judged(["no write was acknowledged at the end"] if unended else [], unknown)
+    is_down = any(not _is_brief_stall(trial, outage) for outage in unended)
+    return judged(["no write was acknowledged at the end"] if is_down else [], unknown)
 
 
 def fresh_reads(trial: TrialRecord) -> Judgement:
