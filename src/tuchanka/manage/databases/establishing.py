@@ -19,6 +19,8 @@ from tuchanka.manage.databases.catalog import Catalog, ExistingRole, add_content
 from tuchanka.manage.databases.comparison import find_changes
 from tuchanka.manage.databases.model import Change, Situation
 from tuchanka.manage.databases.passwords import ensure_password, read_passwords
+from tuchanka.manage.databases.recovery import WITHHELD, explain_withholding
+from tuchanka.manage.procedure.owed import note_owed
 from tuchanka.node.postgres.long_work import psql_long
 from tuchanka.services.scram import has_password, verifier
 from tuchanka.topology.instance import Instance
@@ -95,6 +97,7 @@ async def converge_primary(
     """Make the changes that the topology asks for until none is left, and record the declarations as established.
 
     Manual changes are reverted only in the subjects that are ``taken_over``. See ``observe_instance`` for the rest.
+    While the instance awaits a recovery, nothing is changed or recorded, and the user is told so.
     """
 
     def is_wanted(change: Change) -> bool:
@@ -104,8 +107,11 @@ async def converge_primary(
     def make_verifier(role: str) -> str:
         return verifier(ensure_password(find_named("role", role, instance.roles)), os.urandom(16))
 
-    for _ in range(PASSES):
+    for number in range(PASSES):
         situation = await observe_instance(primary, topology, instance, folder, begun)
+        if number == 0 and (reason := await explain_withholding(primary, topology, situation)):
+            note_owed(f"{instance.name}: {reason}")
+            return
         changes = [*filter(is_wanted, find_changes(situation))]
         if not changes:
             record_declarations(folder, instance.name, situation.derive_record())
@@ -138,7 +144,8 @@ async def establish_declarations(
             await converge_primary(primary, topology, instance, deployment.path, taken_over=taken_over, begun=begun)
         except (MachineError, DeadlineExceeded, DeploymentError) as error:
             raise_if_permanent(error, name)
-            obstacle = error.what
+            is_unreadable = error.code == "archive-unreadable"
+            obstacle = f"{WITHHELD}, because {error.what}" if is_unreadable else error.what
             note(obstacle)
             return False
         return True
@@ -157,7 +164,7 @@ async def establish_declarations(
 
 def raise_if_permanent(error: MachineError | DeadlineExceeded | DeploymentError, instance: str) -> None:
     """Raise ``DeploymentError`` unless another attempt may succeed, as after a lock timeout or a failover."""
-    if isinstance(error, DeploymentError) and error.code not in {"no-primary", "state-unknown"}:
+    if isinstance(error, DeploymentError) and error.code not in {"no-primary", "state-unknown", "archive-unreadable"}:
         raise error
     refusal = SQLSTATE.search(error.output) if isinstance(error, CommandFailed) else None
     if refusal and refusal[1] not in PASSING:

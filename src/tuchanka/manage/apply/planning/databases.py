@@ -3,7 +3,8 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from tuchanka.base.errors import DeadlineExceeded, MachineError, Problem
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError, Problem
+from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.declarations import read_declarations
 from tuchanka.cluster.deployment.model import Deployment
@@ -13,8 +14,11 @@ from tuchanka.manage.databases.comparison import find_changes
 from tuchanka.manage.databases.establishing import observe_instance
 from tuchanka.manage.databases.model import Origin, Situation
 from tuchanka.manage.databases.privileges import list_some
+from tuchanka.manage.databases.recovery import WITHHELD, explain_withholding
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Topology
+
+EVERYTHING = "the declared databases and roles"
 
 
 def list_begun_versions(name: str, earlier: Sequence[Topology]) -> list[Instance]:
@@ -44,6 +48,9 @@ async def compare_databases(desired: Deployment, earlier: Sequence[Topology], pl
         try:
             primary = desired.machine(node) if node else None
             situation = await observe_instance(primary, topology, instance, desired.path, begun)
+            is_archived = not is_new and earlier[0].archive and applied[name].archive  # or else only the step can ask
+            if primary and is_archived and (withheld := await plan_withholding(primary, topology, situation)):
+                return withheld
         except (MachineError, DeadlineExceeded) as error:
             return Plan(unseen=(Unseen(cluster, f"the databases and roles of {name}: {error}"),))
         return Plan(differences=tuple(list_differences(situation)), warnings=tuple(warn_of_other_owners(situation)))
@@ -52,6 +59,21 @@ async def compare_databases(desired: Deployment, earlier: Sequence[Topology], pl
     for part in await together(*map(compare, map_instances(topology).values())):
         whole = add_databases(whole, part)
     return whole
+
+
+async def plan_withholding(primary: Runner, topology: Topology, situation: Situation) -> Plan | None:
+    """Return a plan that says why the instance gets no database or role yet; ``None`` if it may get them.
+
+    An unreadable archive is a difference: a gap in the plan would forbid the ``apply`` that repairs the archive.
+    """
+    name = situation.instance.name
+    try:
+        reason = await explain_withholding(primary, topology, situation)
+    except DeploymentError as error:
+        lines = (f"{WITHHELD}, because {error.what}; {error.hint}",)
+        return Plan(differences=(Difference(name, "database", EVERYTHING, "required", "nothing", lines),))
+    what, _, hint = reason.rpartition("; ")
+    return Plan(warnings=(Problem(name, what, hint, "warning"),)) if reason else None
 
 
 def add_databases(plan: Plan, databases: Plan) -> Plan:
@@ -71,7 +93,7 @@ def list_differences(situation: Situation) -> Iterator[Difference]:
         lines.setdefault((change.subject, change.origin), []).append(change.words)
     has_work = any(origin in {"topology", "removed"} for _, origin in lines)
     if not has_work and situation.derive_record() != situation.established:
-        lines["the declared databases and roles", "topology"] = ["record them; the server needs no change for that"]
+        lines[EVERYTHING, "topology"] = ["record them; the server needs no change for that"]
     for (subject, origin), words in lines.items():
         yield Difference(situation.instance.name, "database", subject, origin, "nothing", tuple(words))
 
