@@ -62,10 +62,10 @@ def render_topology_rules(instance: Instance) -> Iterator[str]:
     """
     is_open = instance.privileged_clients or instance.data_from or instance.inherited
     roles = set() if is_open else {"postgres", *list_cluster_logins(instance)}
-    users = [parse_rule(line).users for line in instance.hba]
+    users = [parse_rule(line).users if has_address_and_method(line) else frozenset() for line in instance.hba]
     for index, line in enumerate(instance.hba):
         is_generic = any(user == "all" or UNRESOLVED.fullmatch(user) for user in users[index])
-        if is_generic and has_address_and_method(line) and (rule := parse_quoted_rule(line)).method != ("reject",):
+        if is_generic and (rule := parse_quoted_rule(line)).method != ("reject",):
             # A proxy can enforce a refusal only if it holds for every address.
             if unnamed := roles.difference(*users[index:]):
                 yield f"host all,replication {','.join(sorted(unnamed))} all reject"
