@@ -104,7 +104,10 @@ def test_no_repair_of_a_lab_is_suggested() -> None:
 
 def test_the_topology_says_where_to_connect_unless_the_user_does() -> None:
     context: Any = SimpleNamespace(
-        info_name="measure", params={}, obj=Globals(topology=RECORDED / "trio.toml", command="ready")
+        info_name="measure",
+        command_path="tuchanka measure",
+        params={},
+        obj=Globals(topology=RECORDED / "trio.toml", command="ready"),
     )
     with context.obj.resources:
         conninfo, nodes = with_topology(context, "books user=app", None)
