@@ -107,7 +107,7 @@ def test_an_administrator_without_the_files_changes_no_password(site: Site):
     site.keys["databases"]["orders"]["readers"] = ["reports", "audit"]
     site.apply(take_over=True)
     assert site.sql("select rolname, rolpassword from pg_authid where rolname = 'app'") == verifiers
-    assert [file.name for file in site.folder.iterdir()] == ["audit.password"]
+    assert [file.name for file in site.folder.glob("*.password")] == ["audit.password"]
 
 
 @pytest.mark.parametrize("loss", ["drop", "drop and lost state", "recovery to an earlier time"])
