@@ -1,0 +1,1 @@
+"""Real applications on declared databases."""
