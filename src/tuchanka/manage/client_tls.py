@@ -1,4 +1,4 @@
-"""The host names, the TLS options and the advice on the role that ``uri`` gives to clients. Pure."""
+"""The host names and the TLS options that ``uri`` gives to clients. Pure."""
 
 from tuchanka.postgres.tls import has_deployment_certificate, offers_tls
 from tuchanka.topology.endpoint import Endpoint
@@ -17,17 +17,6 @@ def list_hosts(topology: Topology, endpoint: Endpoint) -> tuple[str, ...]:
     if has_dns_names(topology):
         return tuple(f"{host.name}.{topology.domain}" for host in endpoint.hosts)
     return endpoint.addresses
-
-
-def find_role_problem(instance: Instance, endpoint: Endpoint, role: str) -> str | None:
-    """Return why clients can't use this role, which may be empty, at the endpoint; ``None`` if they may."""
-    if not role:
-        return "these settings have no role"
-    if role == "postgres" and endpoint.is_pooled:
-        return "PgBouncer admits no superuser"
-    if role == "postgres" and not (instance.privileged_clients or instance.data_from):
-        return "postgres can't log in over TCP, unless a line in hba names it"
-    return None
 
 
 def choose_tls(topology: Topology, instance: Instance, endpoint: Endpoint, ca_file: str) -> dict[str, str]:

@@ -28,7 +28,8 @@ select distinct jsonb_build_array(usename, datname, host(client_addr), ssl, encr
 class Login:
     """How a client has connected over TCP. ``database`` is ``None`` for physical replication.
 
-    ``transport`` is a key of ``proxy_rules.KINDS``. ``groups`` are the roles of which ``role`` is a member.
+    ``transport`` is a key of ``proxy_rules.KINDS``. ``groups`` are the roles of which ``role`` is a member, or
+    ``None`` if those are unknown.
     """
 
     role: str
@@ -36,7 +37,7 @@ class Login:
     address: IPv4Address | IPv6Address
     transport: str
     application: str = ""
-    groups: frozenset[str] = frozenset()
+    groups: frozenset[str] | None = frozenset()
 
     def describe(self) -> str:
         """Return the words by which an administrator finds this client."""
@@ -99,15 +100,20 @@ def _match_database(rule: Rule, login: Login) -> bool | None:
     names = {"all", f'"{login.database}"'}
     if login.database == login.role:
         names.add("sameuser")
-    if login.database in login.groups:
+    if login.groups is None and rule.databases & {"samerole", "samegroup"}:
+        return _match_names(rule.databases, names) or None
+    if login.database in (login.groups or ()):
         names |= {"samerole", "samegroup"}
     return _match_names(rule.databases, names)
 
 
 def _match_role(rule: Rule, login: Login) -> bool | None:
     """Say whether the rule is for the login's role; ``None`` if only the server knows."""
-    groups = (name for group in login.groups for name in (f"+{group}", f'+"{group}"'))
-    return _match_names(rule.users, {"all", f'"{login.role}"', *groups})
+    groups = (name for group in login.groups or () for name in (f"+{group}", f'+"{group}"'))
+    is_matched = _match_names(rule.users, {"all", f'"{login.role}"', *groups})
+    if login.groups is None and any(name.startswith("+") for name in rule.users):
+        return is_matched or None
+    return is_matched
 
 
 def _match_names(field: frozenset[str], names: set[str]) -> bool | None:

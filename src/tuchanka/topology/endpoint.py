@@ -39,6 +39,11 @@ def find_endpoint(topology: Topology, instance: Instance) -> Endpoint:
         offset = BESIDE_SERVER_OFFSET if any(map(topology.is_node, proxy.machines)) else 0
         hosts = tuple(map(topology.machine, proxy.machines))
         return Endpoint("proxy", hosts, proxy.port or instance.port + offset, proxy.is_pooled)
+    return find_direct_endpoint(topology, instance)
+
+
+def find_direct_endpoint(topology: Topology, instance: Instance) -> Endpoint:
+    """Return where clients reach the primary without a proxy: at its VIP, or else in the list of nodes."""
     if instance.primary_vip != NO_VIP:
         return Endpoint("vip", (instance.primary_vip,), instance.port)
     return list_nodes(topology, instance)

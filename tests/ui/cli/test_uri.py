@@ -7,6 +7,8 @@ import pytest
 from psycopg.conninfo import conninfo_to_dict
 
 from tests.conftest import ROOT
+from tests.refusals import check_json_error
+from tests.topology.test_endpoint import ROUTED
 from tuchanka.cluster.deployment.servers import folder_of
 from tuchanka.topology.load import load
 from tuchanka.ui.cli.main import main
@@ -132,3 +134,81 @@ def test_a_declared_database_brings_its_owner_and_the_password_in_its_file(
     assert forms["pgpass"].endswith(r":p@\:/'\\ é%" if "password" in login else ":PASSWORD")
     assert main(["--topology", str(tmp_path / "t.toml"), "uri", "krogan2", *options]) == 0
     assert ("chat%20app.password" in capsys.readouterr().err) == (login.get("user") == "chat app")
+
+
+PROXIES, NODES = "192.168.71.21,192.168.72.22", "192.168.71.11,192.168.72.12"
+BY_HOST = 'client_networks = []\nhba = ["host shop app 10.1.0.5/32 md5", "host wiki wiki 10.1.0.6/32 md5"]\n'
+DECLARED = 'databases.shop = { owner = "app", client_networks = ["10.1.0.0/16"] }\n'
+ACCEPTED = ROUTED.replace("pooling =", 'accept_networks = ["10.1.0.0/16"], pooling =')
+
+
+@pytest.mark.parametrize(
+    ("text", "user", "printed", "unpooled", "refused"),
+    [
+        (ROUTED, "app", (PROXIES, "5432"), (PROXIES, "5632"), ""),
+        (ROUTED + BY_HOST, "app", (PROXIES, "5432"), (NODES, "5432"), "10.1.0.5/32"),
+        (ROUTED + DECLARED, "app", (PROXIES, "5432"), (NODES, "5432"), "10.1.0.0/16"),
+        (ROUTED + DECLARED, "other", (PROXIES, "5432"), (PROXIES, "5632"), ""),
+        (ACCEPTED + DECLARED, "app", (PROXIES, "5432"), (PROXIES, "5632"), ""),
+        (
+            ROUTED.replace('"transaction"', '"none"') + DECLARED,
+            "app",
+            (NODES, "5432"),
+            (NODES, "5432"),
+            "10.1.0.0/16",
+        ),
+        (ROUTED + "privileged_clients = true", "postgres", (PROXIES, "5632"), (PROXIES, "5632"), "192.168.71.0/24"),
+        (
+            ROUTED + 'hba = ["hostssl all app 10.9.9.9/32 cert"]',
+            "app",
+            (PROXIES, "5432"),
+            (NODES, "5432"),
+            "10.9.9.9",
+        ),
+    ],
+    ids=["default", "by host", "declared", "other role", "accepted", "no pooling", "superuser", "one certificate"],
+)
+def test_a_port_of_the_proxies_is_printed_only_if_it_admits_the_role(
+    capsys: pytest.CaptureFixture[str],
+    tmp_path: Path,
+    *,
+    text: str,
+    user: str,
+    printed: tuple[str, str],
+    unpooled: tuple[str, str],
+    refused: str,
+):
+    (tmp_path / "t.toml").write_text(text)
+    command = ["--topology", str(tmp_path / "t.toml"), "uri", "shop", "--json", f"--user={user}", "--database=shop"]
+    assert main(command) == 0
+    output = capsys.readouterr()
+    assert main([*command, "--unpooled"]) == 0
+    forms = json.loads(output.out)
+    places = map(conninfo_to_dict, (forms["uri"], forms["unpooled"], json.loads(capsys.readouterr().out)["uri"]))
+    assert [(place["host"], place["port"][:4]) for place in places] == [printed, unpooled, unpooled]
+    assert ("target_session_attrs" in forms["unpooled"]) == (unpooled[0] == NODES)
+    assert f"refuses {user} from {refused}" in output.err if refused else not output.err
+
+
+@pytest.mark.parametrize(
+    ("keys", "user", "is_printed"),
+    [
+        ("", "postgres", False),
+        (BY_HOST, "wiki", False),
+        (BY_HOST, "heartbeat", True),
+        (BY_HOST.replace("shop app", "shop +staff"), "wiki", True),
+        (BY_HOST.replace("shop app", "samerole all"), "wiki", True),
+        (BY_HOST.replace("10.1.0.5/32", "app.example.com"), "app", True),
+        (BY_HOST.replace("10.1.0.5/32", "2001:db8::/64"), "app", True),
+    ],
+)
+def test_a_login_that_every_rule_refuses_gets_no_address(
+    capsys: pytest.CaptureFixture[str], tmp_path: Path, keys: str, user: str, is_printed: bool
+):
+    (tmp_path / "t.toml").write_text(ROUTED + keys)
+    status = main(
+        ["--topology", str(tmp_path / "t.toml"), "uri", "shop", "--json", "--user", user, "--database=shop"]
+    )
+    output = capsys.readouterr()
+    assert (status, bool(output.out)) == (0 if is_printed else 2, is_printed)
+    assert is_printed or user in check_json_error(output.err, "invalid-input")

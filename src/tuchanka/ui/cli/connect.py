@@ -15,13 +15,20 @@ from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.recorded import with_recorded_factors
 from tuchanka.cluster.deployment.servers import folder_of
+from tuchanka.manage.client_endpoint import ClientAccess
 from tuchanka.manage.client_timeout import describe_client_timeout, find_client_timeout
-from tuchanka.manage.client_tls import choose_tls, find_role_problem, list_hosts
+from tuchanka.manage.client_tls import choose_tls, list_hosts
 from tuchanka.manage.databases.connecting import complete_login, find_missing_file, find_password
 from tuchanka.node.postgres.psql import AS_POSTGRES
 from tuchanka.postgres.clients import Place
 from tuchanka.services.base import LAB_CA
-from tuchanka.topology.endpoint import Endpoint, find_endpoint, find_unpooled_endpoint, list_nodes
+from tuchanka.topology.endpoint import (
+    Endpoint,
+    find_direct_endpoint,
+    find_endpoint,
+    find_unpooled_endpoint,
+    list_nodes,
+)
 from tuchanka.topology.instance import Instance as DeployedInstance
 from tuchanka.topology.types import Topology
 from tuchanka.ui.cli.context import call_of
@@ -67,35 +74,30 @@ def uri(
     topology = with_recorded_factors(load_topology(call_of(context))[0])
     cluster = topology.cluster_with_instance(instance)
     chosen = cluster.instance(instance)
-    if read and not replica and chosen.has_vip and not chosen.standby_vips:
-        raise InputError("has no standby VIP", where=instance, hint="omit --read, or add standby_vips")
-    bypass = find_unpooled_endpoint(topology, chosen)
-    endpoint = bypass if unpooled else find_endpoint(topology, chosen)
-    attributes = endpoint.attributes
-    if replica:
-        _, host = replace(topology, clusters=(cluster,)).find_replica(replica)
-        read, endpoint, attributes = True, Endpoint("hosts", (host,), chosen.port), "any"
-    elif read and chosen.standby_vips:
-        endpoint, attributes = Endpoint("vip", chosen.standby_vips[:1], chosen.port), "any"
-    elif read:
-        endpoint, attributes = (
-            Endpoint("hosts", list_nodes(topology, chosen).hosts[::-1], chosen.port),
-            "prefer-standby",
-        )
+    user, database = complete_login(chosen, user, database)
+    access = ClientAccess(topology, chosen, user, database)
+    access.require_admitted()
+    without_pooler = (find_unpooled_endpoint(topology, chosen), find_direct_endpoint(topology, chosen))
+    bypass, bypass_remark = access.choose_endpoint(without_pooler)
+    endpoint, remark = bypass, bypass_remark
+    if read := read or bool(replica):
+        endpoint, remark = _find_standby_endpoint(topology, chosen, replica), ""
+    elif not unpooled:
+        endpoint, remark = access.choose_endpoint((find_endpoint(topology, chosen), *without_pooler))
     state = _open_state(call_of(context), topology)
     is_plain = names is None and os.access(state.marker, os.R_OK) and state.read_marker().plain_uris
-    hosts = endpoint.addresses if is_plain or names is False else list_hosts(topology, endpoint)
 
-    def tls(reached: Endpoint) -> dict[str, str]:
-        if is_plain and chosen.ssl != "required":
-            return {}
-        return choose_tls(topology, chosen, reached, _find_authority(state))
+    def locate(reached: Endpoint) -> Place:
+        hosts = reached.addresses if is_plain or names is False else list_hosts(topology, reached)
+        has_options = not is_plain or chosen.ssl == "required"
+        tls = choose_tls(topology, chosen, reached, _find_authority(state)) if has_options else {}
+        attributes = reached.attributes
+        if read:
+            attributes = "prefer-standby" if reached.kind == "hosts" and not replica else "any"
+        return Place(",".join(hosts), reached.port, database, user, attributes, tls, find_password(chosen, user))
 
-    user, database = complete_login(chosen, user, database)
-    place = Place(
-        ",".join(hosts), endpoint.port, database, user, attributes, tls(endpoint), find_password(chosen, user)
-    )
-    unpooled_uri = place.libpq if read else replace(place, port=bypass.port, tls=tls(bypass)).libpq
+    place = locate(endpoint)
+    unpooled_uri = place.libpq if read else locate(bypass).libpq
     timeout = find_client_timeout(topology, cluster) if chosen.synchronous and not read else None
     if settings(context).json:
         show_json(
@@ -120,16 +122,28 @@ def uri(
             typer.echo(TLS_ADVICE[place.tls["sslmode"]], err=True)
         if timeout:
             typer.echo(describe_client_timeout(timeout), err=True)
-        typer.echo(_advise_on_login(chosen, endpoint, user), err=True, nl=False)
+        typer.echo(_advise_on_login(chosen, user), err=True, nl=False)
+    for line in filter(None, (remark, bypass_remark if endpoint.is_pooled else "")):
+        typer.echo(line, err=True)
 
 
-def _advise_on_login(instance: DeployedInstance, endpoint: Endpoint, role: str) -> str:
+def _find_standby_endpoint(topology: Topology, instance: DeployedInstance, replica: str | None) -> Endpoint:
+    """Return where clients reach a standby without a proxy: the named replica, a standby VIP, or else the nodes."""
+    if replica:
+        _, host = replace(topology, clusters=(topology.cluster_with_instance(instance.name),)).find_replica(replica)
+        return Endpoint("hosts", (host,), instance.port)
+    if instance.standby_vips:
+        return Endpoint("vip", instance.standby_vips[:1], instance.port)
+    if instance.has_vip:
+        raise InputError("has no standby VIP", where=instance.name, hint="omit --read, or add standby_vips")
+    return Endpoint("hosts", list_nodes(topology, instance).hosts[::-1], instance.port)
+
+
+def _advise_on_login(instance: DeployedInstance, role: str) -> str:
     """Return a line that says why the printed settings can't log in as they are; empty if nothing is known."""
     if file := find_missing_file(instance, role):
         return f"these settings have no password, because you can't read {file}\n"
-    if problem := find_role_problem(instance, endpoint, role):
-        return f"{problem}: name your application's role with --user\n"
-    return ""
+    return "" if role else "these settings have no role: name your application's role with --user\n"
 
 
 def _open_state(call: Call, topology: Topology) -> StateFolder:
