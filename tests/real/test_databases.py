@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, RealLab, machine, new_lab, wait_for
-from tests.real.pairs import PATRONI
+from tests.real.pairs import PATRONI, RECOMMENDED
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
@@ -80,7 +80,7 @@ def lose_primary_during_apply(admin: Administrator, text: str) -> None:
     assert apply.says("✓", "logins"), apply.output
 
 
-@pytest.mark.parametrize("cluster", [PATRONI], ids=["patroni"])
+@pytest.mark.parametrize("cluster", [RECOMMENDED, PATRONI], ids=["pacemaker", "patroni"])
 def test_applications_work_through_the_pooler_a_failover_and_a_recovery(cluster: str, tmp_path: Path) -> None:
     first = cluster + SERVICES + ORDERS
     with new_lab() as lab:
