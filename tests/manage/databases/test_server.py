@@ -17,6 +17,7 @@ from tuchanka.base.errors import CommandFailed, DeploymentError, MachineError
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.manage.apply.planning.databases import warn_of_other_owners
 from tuchanka.manage.databases import establishing
+from tuchanka.manage.moves.copying import STEP
 from tuchanka.manage.moves.global_objects import let_follow
 from tuchanka.node.postgres.psql import psql
 from tuchanka.stacks.common.hazards import VANISHED
@@ -221,6 +222,12 @@ def test_the_closed_side_of_a_move_is_left_alone(site: Site):
     site.sql("revoke all on database orders from orders_readers")
     asyncio.run(psql(site.node, find_shop(site.topology).port, let_follow(["orders"]), programs="bin"))
     assert (site.plan(), site.verify()) == ([], {})
+
+
+def test_the_tables_of_a_move_get_no_warning(site: Site):
+    site.apply()
+    site.sql("create schema tuchanka_move", STEP, database="orders")
+    assert [*warn_of_other_owners(site.observe())] == []
 
 
 def test_the_verification_finds_what_the_comparison_does_not(site: Site):

@@ -12,6 +12,7 @@ from tuchanka.base.quoting import identifier, literal
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together
 from tuchanka.manage.moves.global_objects import MARKED
+from tuchanka.manage.moves.statements import NAME as MOVE_SCHEMA
 from tuchanka.node.postgres.psql import OPENING, psql
 from tuchanka.topology.instance import Instance
 
@@ -59,7 +60,8 @@ with owner as (select oid from pg_authid where rolname = {{owner}}),
 select jsonb_build_object('database', current_database(),
  'extensions', array(select extname from pg_extension),
  'foreign_tables', array(select oid::regclass::text from relations
-   where relowner not in (table owner) and relkind <> 'S' order by 1),
+   where relowner not in (table owner) and relkind <> 'S' and relnamespace::regnamespace::text <> '{MOVE_SCHEMA}'
+   order by 1),
  'objects', array(select jsonb_build_object('kind', kind, 'names', names, 'grants', array(
     select {GRANT} from aclexplode(nullif(acl, '{{{{}}}}')::aclitem[]) where grantor = owner))
   from (select kind, owner, acl::text, array_agg(name order by name) filter (where name is not null) as names
