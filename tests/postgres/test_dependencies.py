@@ -11,6 +11,7 @@ import pytest
 from tests.measure.heartbeat.server import Server, binaries, created
 from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
+from tuchanka.manage.moves.statements import NAME as MOVE
 from tuchanka.measure.client.target import Target
 from tuchanka.measure.session.look import look
 from tuchanka.measure.session.ready import Readiness, Standby, add_dependencies
@@ -48,6 +49,13 @@ def read(server: Server, seconds: int = 600, which: str = "changed") -> Inventor
 def list_names(inventory: Inventory, *, is_there: bool) -> set[str]:
     found = (own for own in inventory.dependencies if own.user != "krb_server_keyfile")  # it has a default
     return {own.name.partition("--")[0] for own in found if bool(own.path) == is_there}
+
+
+@pytest.mark.slow
+def test_a_subscription_needs_its_password_file_unless_a_move_has_made_it(server: Server):
+    subscribe = "create subscription {0} connection 'passfile=/srv/{0}' publication rows with (connect = false)"
+    server.sql(subscribe.format("feed"), subscribe.format(MOVE))
+    assert list_names(read(server), is_there=False) == {"/srv/feed"}
 
 
 @pytest.mark.slow

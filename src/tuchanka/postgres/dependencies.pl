@@ -41,7 +41,8 @@ union all select 'icu', 'ICU', 'the database ' || datname from pg_database d whe
 union all select 'library', plugin::text, 'the slot ' || slot_name from pg_replication_slots where plugin is not null
 SQL
 
-# Objects below OID 16384 come with PostgreSQL. A "module" is the library of an extension.
+# Objects below OID 16384 come with PostgreSQL. A "module" is the library of an extension. A move brings its own
+# password file to the nodes that need it, so its subscription is left out.
 my $OF_DATABASE = <<'SQL';
 with collations as (
   select * from pg_collation where oid in (select refobjid from pg_depend where refclassid = 'pg_collation'::regclass))
@@ -63,6 +64,7 @@ union select case option_name when 'program' then 'command' else 'file' end, opt
     or option_value ~ '^/' and option_name ~ 'file|dir|^(ssl(cert|key|rootcert|crl)|database|datasource)$'
 union select 'file', (regexp_matches(subconninfo, '(?:passfile|ssl(?:cert|key|rootcert|crl)) *= *''?(/[^ ''&]+)', 'g'))[1]
   from pg_subscription where subdbid = (select oid from pg_database where datname = current_database())
+    and subname <> 'tuchanka_move'
 union select 'catalog', pg_relation_filepath(unnest(array['pg_depend', 'pg_extension', 'pg_proc', 'pg_ts_dict',
   'pg_foreign_table', 'pg_foreign_server', 'pg_user_mapping']::regclass[]))
 SQL
