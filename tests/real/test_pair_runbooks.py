@@ -159,8 +159,8 @@ def test_the_loss_of_the_sole_copy_is_accepted_and_its_node_returns(bed: Bed) ->
     as_lab(bed).sql("pg1", "select pg_switch_wal()")
     wait_until_whole(bed)
     lose_the_sole_copy(bed)
-    for words in (up, restore):
-        assert "--force" in refuse(bed, words, "start-would-lose-commits")
+    assert "tuchanka status" in refuse(bed, up, "timeout")
+    assert "--force" in refuse(bed, restore, "start-would-lose-commits")
     assert "after WAL position" in run(bed, preview)
     assert "last commit" in run(bed, preview_archive)
     run(bed, force)

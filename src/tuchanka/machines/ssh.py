@@ -564,7 +564,8 @@ class SshNode(Executor):
         async def booted() -> bool:
             return await self.reached("multi-user.target")
 
-        await wait_until(booted, deadline_s=BOOT_S, what=f"the boot of {self.name}")
+        hint = "check the server's power and network; if the server is lost, 'tuchanka status' says how to go on"
+        await wait_until(booted, deadline_s=BOOT_S, what=f"the boot of {self.name}", hint=hint)
 
     async def disconnect(self) -> None:
         """End the connection at once, with the commands that go through it: the machine's power was cut."""
