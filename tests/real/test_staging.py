@@ -191,7 +191,7 @@ def recover_production(bed: Bed) -> None:
     assert bed.on(HOST, f"pgrep -x postgres; ls -d {DIRECTORY}/? /etc/systemd/system/{UNIT}* || true") == ""
 
 
-def take_the_passphrase_from_variables(bed: Bed) -> None:
+def test_the_passphrase_comes_from_a_variable(bed: Bed) -> None:
     """Only commands that need the secret ask for the variable, and a renamed variable is not needed any more."""
     passphrase = bed.file.with_name("passphrase").read_text().strip()
     bed.file.with_name("passphrase").unlink()
@@ -215,7 +215,6 @@ def test_a_staging_copy_is_refreshed_and_never_reaches_production(bed: Bed) -> N
     refresh_without_space(bed)
     recover_production(bed)
     copy_for_a_developer(bed)
-    take_the_passphrase_from_variables(bed)
 
 
 def test_a_copy_from_s3_takes_only_a_key_that_cannot_write(tmp_path: Path) -> None:
