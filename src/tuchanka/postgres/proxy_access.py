@@ -23,8 +23,9 @@ BREACH_HINT = f"use pooling, give all client_networks the same rules, or list th
 def list_client_rules(topology: Topology, instance: Instance) -> tuple[str, ...]:
     """Return the lines of pg_hba.conf that decide on the instance's clients, in the order of pg_hba.j2."""
     networks = expand_networks(topology, instance.client_networks)
+    of_services = _list_service_rules(topology, instance, instance.home, for_standbys=False)
     return (
-        *_list_service_rules(topology, instance, instance.home, for_standbys=False),
+        *(line for line in of_services if parse_rule(line).users != {instance.paths.replicator}),  # not the replicas'
         *(["hostnossl all,replication all all reject"] if instance.ssl == "required" else []),
         *render_topology_rules(instance),
         *(instance.inherited.hba if instance.inherited else ()),

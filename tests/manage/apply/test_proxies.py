@@ -19,7 +19,7 @@ from tuchanka.manage.apply.planning.wanted import render_wanted
 from tuchanka.manage.apply.steps.configuration import find_new_sql
 from tuchanka.manage.install.inventory import list_ports
 from tuchanka.node.proxy.pools import Pool, decide_pool_size
-from tuchanka.postgres.proxy_access import find_own_endpoint
+from tuchanka.postgres.proxy_access import find_own_endpoint, find_proxy_rules
 from tuchanka.postgres.proxy_settings import derive_budget
 from tuchanka.services import registry
 from tuchanka.stacks.common.proxy_files import derive_silence_limit
@@ -193,6 +193,16 @@ def test_a_cautious_profile_keeps_the_sessions_of_a_silent_primary_longer():
 )
 def test_the_pools_share_the_budget(pools: list[Pool], size: int):
     assert decide_pool_size(pools, 40, 20) == size
+
+
+@pytest.mark.parametrize("pooling", ["none", "transaction"])
+def test_a_replica_closes_no_port_to_the_clients(pooling: str):
+    text = ROUTED.replace('"transaction"', f'"{pooling}"')
+    topologies = (
+        parse(text + more, "t") for more in ("", '[clusters.main.replicas.far]\naddress = "10.9.0.1"\nsite = "dc2"')
+    )
+    without, with_replica = (find_proxy_rules(topology, topology.clusters[0].instances[0]) for topology in topologies)
+    assert with_replica == without
 
 
 def test_an_incomplete_rule_is_left_for_the_server_to_refuse():
