@@ -2,6 +2,8 @@
 
 from collections.abc import Iterable
 from datetime import UTC, datetime
+from ipaddress import ip_network
+from itertools import product
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.manage.moves.global_objects import following
@@ -9,7 +11,13 @@ from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import Side
 from tuchanka.manage.moves.statements import TABLES_OF_USERS
 from tuchanka.node.postgres.psql import psql
+from tuchanka.postgres.logins import Login, is_refused
+from tuchanka.postgres.proxy_access import list_client_rules
+from tuchanka.postgres.proxy_rules import PLAIN, TLS
 from tuchanka.postgres.session import Session
+from tuchanka.postgres.tls import offers_tls
+from tuchanka.services.base import expand_networks
+from tuchanka.topology.types import Topology
 
 DATABASES = "select datname from pg_database where datname not in ('template0', 'template1');\n"
 
@@ -53,6 +61,19 @@ def must_not_undo_hand_over(moves: Iterable[Move], instance: str, at: datetime |
                 hint=f"pass a later time with --at, use --aside, or run 'tuchanka move finish {move.name}' first",
                 code="recovery-before-cutover",
             )
+
+
+def refuse_lockout(topology: Topology, move: Move) -> None:
+    """Raise ``DeploymentError`` if the target refuses a moved database's roles from its declared networks. Pure."""
+    source, target = (topology.cluster_with_instance(name).instance(name) for name in (move.source, move.target))
+    rules, transport = list_client_rules(topology, target), TLS if offers_tls(target) else PLAIN
+    for database in (database for database in source.databases if database.name in move.databases):
+        for network in map(ip_network, expand_networks(topology, database.client_networks)):
+            for role, address in product(database.logins, (network[0], network[-1])):
+                if is_refused(Login(role, database.name, address, transport), rules):
+                    what = f"does not admit {role} to {database.name} from {network}"
+                    hint = f"declare that database in {target.name}, too, and run 'tuchanka apply'"
+                    raise DeploymentError(what, where=target.name, hint=hint, code="cutover-would-lock-out")
 
 
 async def must_serve(serving: Side, move: Move) -> None:

@@ -14,6 +14,7 @@ from tuchanka.cluster.recording import record_nodes
 from tuchanka.cluster.state_store.journal import MoveEntry, UpgradeEntry, read_entry
 from tuchanka.manage.moves import engine, record
 from tuchanka.manage.moves.engine import Handed
+from tuchanka.manage.moves.guards import refuse_lockout
 from tuchanka.manage.moves.plan import begin_move, find_request
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import in_other_version, side_of
@@ -200,6 +201,7 @@ def describe_cutover(moving: Moving, budget_s: float, *, back: bool, take_vip: b
         serving = await side_of(deployment, move.serving)
         await refuse_leaving_slots(serving.machine, serving.instance, move.databases)
         if not back and not move.upgrades:
+            refuse_lockout(deployment.topology, move)
             moving.move = replace(move, vips=await vip_exchange.vip_pairs(deployment, move) if take_vip else {})
         await moving.hand_over(budget_s)
 
