@@ -1,12 +1,14 @@
-"""Declared databases and roles in a cluster's life: the pooler, a failover and a recovery."""
+"""Declared databases and roles in a cluster's life: the pooler, a failover, a recovery, an upgrade and a move."""
 
 import asyncio
 import json
+from functools import partial
 from pathlib import Path
+from urllib.parse import quote
 
 import pytest
 
-from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, RealLab, machine, new_lab, wait_for
+from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, VIPS, RealLab, machine, new_lab, wait_for
 from tests.real.pairs import PATRONI, RECOMMENDED
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
@@ -32,6 +34,20 @@ CHAT_PASSWORD = "p@ss:'wörd' /\\#?%"
 LIMIT = f"[{TABLE}.{INSTANCE}.roles.app]\nconnection_limit = 30\n"
 SHOW_LIMIT = "select rolconnlimit from pg_roles where rolname = user"
 MIGRATION = "create schema {0}; create table {0}.t as select 1"
+GATEWAY, OUTSIDE, REPLICA, TARGET_VIP = "192.168.89.254", "10.1.0.5", "192.168.89.21", "192.168.89.105"
+NEIGHBOURS = f"""\
+[{TABLE}.target]
+port = 5433
+primary_vip = "{TARGET_VIP}"
+[clusters.{CLUSTER}.replicas]
+copy = {{ address = "{REPLICA}", site = "dc3" }}
+[services]
+depot = {{ address = "192.168.89.250", site = "dc3", runs = ["kdc", "directory"] }}
+[accounts]
+groups.analysts = ["orders_readers"]
+people.alice = ["analysts"]
+"""
+FAR_ORDERS = f'{ORDERS}client_networks = ["10.1.0.0/16"]\n'
 
 
 class Administrator:
@@ -64,6 +80,28 @@ class Administrator:
         query = f"table {schema}.t union all table first.t"
         wait_for(lambda: self.ask(reader, query) == "1\n1", "the reader's rows", every=1)
         assert "permission denied" in self.ask(reader, "delete from first.t")
+
+    def ask_from_outside(self, address: str, uri: str, query: str) -> str:
+        """Ask the server at ``address`` from a network that only the declared database admits."""
+        device = json.loads(self.lab.inside("ip", "-j", "route", "get", address).stdout)[0]["dev"]
+        self.lab.inside("ip", "route", "add", address, "dev", device, "src", OUTSIDE).check_returncode()
+        answer = self.ask(uri, query)
+        self.lab.inside("ip", "route", "del", address).check_returncode()
+        return answer
+
+    def check_readers(self, schema: str, instance: str = INSTANCE, vip: str = VIPS[INSTANCE]) -> None:
+        """Run a migration; a reader from outside sees its table, also on the replica, and so does a person."""
+        self.check_orders(schema, instance)
+        query = f"select inet_client_addr() from {schema}.t"  # noqa: S608
+        for address, *options in ((vip,), (REPLICA, "--replica=copy")):
+            ask = partial(self.ask_from_outside, address)
+            uri = self.find_uri("--user=reports", *options, instance=instance)
+            wait_for(lambda ask=ask, uri=uri: ask(uri, query) == OUTSIDE, f"the table at {address}", every=2)
+            assert "no pg_hba.conf entry" in ask(f"{uri}&dbname=postgres", "select")
+        password = json.loads((self.lab.folder / "secrets/secrets.json").read_text())["person alice"]
+        person = f"{self.find_uri('--user=alice', '--database=orders', instance=instance)}&password={quote(password)}"
+        wait_for(lambda: self.ask(person, f"table {schema}.t") == "1", "the rows of the person", every=2)
+        assert "permission denied" in self.ask(person, "delete from first.t")
 
 
 def lose_primary_during_apply(admin: Administrator, text: str) -> None:
@@ -131,4 +169,33 @@ def test_applications_work_through_the_pooler_a_failover_and_a_recovery(cluster:
         lab.refuse("--topology", str(admin.file), "apply", "--yes", CLUSTER, code="needs-prune")
         admin.apply(first, "--prune")
         admin.check_orders("third")
+        lab.run("status")
+
+
+def test_readers_keep_their_access_through_an_upgrade_and_a_move(tmp_path: Path) -> None:
+    old, new = (f"{RECOMMENDED}postgresql = {version}\n{NEIGHBOURS}" for version in (15, 17))
+    moved, move = FAR_ORDERS.replace(INSTANCE, "target"), f"{INSTANCE}.orders"
+    with new_lab() as lab:
+        admin = Administrator(lab, tmp_path)
+        admin.run(old + FAR_ORDERS, "up")
+        lab.inside("ip", "address", "add", OUTSIDE, "dev", "lo").check_returncode()
+        for name in (*NODES, "copy"):
+            lab.execute(name, "ip", "route", "add", OUTSIDE, "via", GATEWAY)
+        admin.check_readers("first")
+
+        lab.run("upgrade", INSTANCE, "--to", "17", "--budget", "30", "--yes", seconds=UP_S)
+        lab.run("move", "finish", INSTANCE, "--yes")
+        admin.apply(new + FAR_ORDERS)  # for the replica
+        admin.check_readers("second")
+        admin.run(new + FAR_ORDERS, "plan")
+
+        lab.run("move", "start", move, "--to", "target", seconds=UP_S)
+        lab.refuse("move", "cut", move, code="cutover-would-lock-out")
+        admin.apply(new + FAR_ORDERS + moved)
+        lab.run("move", "cut", move, "--budget", "30", seconds=UP_S)
+        lab.run("move", "finish", move, "--yes")
+        admin.check_readers("third", "target", TARGET_VIP)
+        admin.apply(new + moved, "--prune")
+        admin.check_orders("fourth", "target")
+        admin.run(new + moved, "plan")
         lab.run("status")
