@@ -43,6 +43,12 @@ SETTINGS = (
 )
 SETTINGS += " union select '', current_setting('shop.greeting') order by 1"
 CLIENT = {"user": "clerk", "password": "clerk", "dbname": "shop", "target_session_attrs": "read-write"}
+DECLARATION = """
+[clusters.prod.instances.shop.databases.shop]
+owner = "clerk"
+readers = ["reports"]
+client_networks = ["subnet"]
+"""
 MOMENTS = (
     ("pg2", "test -e /etc/postgresql/1[57]/shop/pg_hba.conf && test -e /srv/pgwal/archive"),
     ("pg1", "systemctl is-active --quiet tuchanka-hold-wal-shop"),
@@ -124,6 +130,19 @@ def count_starts(bed: Bed) -> int:
     return int(bed.on("pg1", f"{{ {logs}; }} | grep -c 'LOG:  starting PostgreSQL'"))
 
 
+def declare_database(bed: Bed) -> None:
+    """Declare the server's database and its owner, who has no password file; a new reader sees the old tables."""
+    ask(bed, "pg1", "alter table goods owner to clerk")
+    with writing(bed, "10.77.0.11") as written:
+        bed.file.write_text(bed.file.read_text() + DECLARATION)
+        assert "close it to PUBLIC" in bed.tuchanka(*APPLY, check=False).stdout
+        bed.tuchanka(*APPLY, "--take-over")
+    assert (written.errors, bed.file.with_name("clerk.password").exists()) == (0, False)
+    reader = bed.json("uri", "shop", "--user=reports")["libpq"]
+    assert bed.run("psql", "-XAtw", reader, "-c", "select count(*) from goods").stdout == "100000\n"
+    assert bed.run("psql", "-XAtw", f"{reader}&user=clerk&password=clerk", "-c", "select user").stdout == "clerk\n"
+
+
 @pytest.fixture(scope="module", params=KINDS)
 def bed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bed]:
     if os.geteuid() != 0 or not shutil.which("socat"):
@@ -166,6 +185,7 @@ def test_a_single_server_becomes_a_pair_and_is_handed_back(bed: Bed) -> None:
         bed.tuchanka(*APPLY)
     assert (count_starts(bed), find_lost(bed, "pg1", written)) == (starts + 1, set())
     assert roles(bed) == {"pg1": "primary", "pg2": "standby"}
+    declare_database(bed)
     assert bed.json("plan")["differences"] == []
     assert [ask(bed, node, SETTINGS) for node in ("pg1", "pg2")] == [settings, settings]
     assert bed.on("pg2", "psql -p 5432 -U clerk -Atc 'select current_user' shop") == "clerk\n"
