@@ -91,7 +91,7 @@ HARMS = (
     Harm(
         "writes away at the end",
         "writes",
-        swap(Write, after(129, lambda e: replace(e, outcome="indeterminate"))),
+        swap(Write, after(126, lambda e: replace(e, outcome="indeterminate"))),
         matter="writes",
     ),
     Harm(
