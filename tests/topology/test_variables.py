@@ -15,6 +15,7 @@ from tests.refusals import raises_code
 from tuchanka.api.call import Call
 from tuchanka.api.checking import refuse_errors
 from tuchanka.api.opening import load_topology
+from tuchanka.base import child_environment
 from tuchanka.base.errors import InputError, TopologyError
 from tuchanka.machines import programs
 from tuchanka.manage.databases.passwords import ensure_password, read_passwords
@@ -80,7 +81,7 @@ KEYTAB = own_files.KEYTAB_BEGINS + bytes(8)
 
 @pytest.fixture(autouse=True)
 def forget_variables(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(variables, "_WITHHELD", set())
+    monkeypatch.setattr(child_environment, "_WITHHELD", set())
 
 
 @pytest.fixture(scope="module")

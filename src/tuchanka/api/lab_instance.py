@@ -14,13 +14,13 @@ from tuchanka.api.call import Call
 from tuchanka.api.deployment import Deployment, open_deployment
 from tuchanka.api.failovers import Cues, Failovers, Outage
 from tuchanka.api.opening import LAB_ACCESS, load_topology, locate_lab, open_lab, refuse_servers, require_root
+from tuchanka.base.child_environment import make_environment
 from tuchanka.base.errors import DeploymentError, HostError, InputError
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.machines.providers.linux import enter_network_namespace
 from tuchanka.postgres.proxy_access import find_own_endpoint
 from tuchanka.topology.types import Topology
-from tuchanka.topology.variables import make_environment
 from tuchanka.trials.campaign.application import application_url
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.fault import Fault, find

@@ -9,10 +9,10 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import cast
 
+from tuchanka.base.child_environment import make_environment
 from tuchanka.base.errors import DeadlineExceeded, HostError
 from tuchanka.base.runner import Completed
 from tuchanka.machines.logbook import log
-from tuchanka.topology.variables import make_environment
 
 HERE = "this host"
 FORK_S = 30.0

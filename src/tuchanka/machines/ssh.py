@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from functools import cache, partial
 from pathlib import Path
 
+from tuchanka.base.child_environment import make_environment
 from tuchanka.base.errors import DeadlineExceeded, MachineError, in_words
 from tuchanka.base.memory_file import file_in_memory
 from tuchanka.base.quoting import with_variables
@@ -35,7 +36,6 @@ from tuchanka.machines.login_shell import (
 )
 from tuchanka.machines.providers.machine import Executor, not_ended
 from tuchanka.machines.slowness import sum_timeouts
-from tuchanka.topology.variables import make_environment
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 
+from tuchanka.base.child_environment import make_environment
 from tuchanka.base.errors import HostError
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.measure.events.history import from_json
@@ -20,7 +21,6 @@ from tuchanka.services.heartbeat import PASSWORD
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import find_client_address
 from tuchanka.topology.types import Cluster
-from tuchanka.topology.variables import make_environment
 
 STOP_S = 30.0
 """A recorder ends within a second, unless the host's disk stalls; its trial must not fail for that."""

@@ -9,10 +9,10 @@ from collections.abc import Iterator
 from dataclasses import fields, is_dataclass
 from typing import Any
 
+from tuchanka.base.child_environment import withhold
 from tuchanka.topology.key import key_of
 
 REFERENCE = re.compile(r"\$[A-Za-z_][A-Za-z0-9_]{0,249}")
-_WITHHELD: set[str] = set()
 
 
 def is_variable(source: str | os.PathLike[str]) -> bool:
@@ -33,10 +33,5 @@ def list_variables(table: Any) -> Iterator[str]:
 
 
 def withhold_variables(table: Any) -> None:
-    """Leave a topology's variables out of ``make_environment`` from now on; ``os.environ`` is not changed."""
-    _WITHHELD.update(reference.removeprefix("$") for reference in list_variables(table))
-
-
-def make_environment(**changes: str) -> dict[str, str]:
-    """Return the environment for a local child process: ours with these ``changes``, but without secrets."""
-    return {name: value for name, value in (os.environ | changes).items() if name not in _WITHHELD}
+    """Leave a topology's variables out of the environment of child processes from now on."""
+    withhold(reference.removeprefix("$") for reference in list_variables(table))

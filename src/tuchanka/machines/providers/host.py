@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
+from tuchanka.base.child_environment import make_environment
 from tuchanka.machines.base import Bmc, Latency, Missing, Traffic
 from tuchanka.machines.providers.paths import PROBE_PREFIX
-from tuchanka.topology.variables import make_environment
 
 PROBE_TIMEOUT_S = 15
 SYSTEM_FOLDERS = ("/usr/local/sbin", "/usr/sbin", "/sbin", "/usr/local/bin", "/usr/bin", "/bin")

@@ -14,6 +14,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import IO, Any
 
+from tuchanka.base.child_environment import make_environment
 from tuchanka.base.errors import HostError, ImageError, InputError
 from tuchanka.base.files import write_atomically
 from tuchanka.base.waiting import wait_until
@@ -21,7 +22,6 @@ from tuchanka.machines import programs
 from tuchanka.machines.recipe import Recipe
 from tuchanka.machines.systems.debian import DEBIAN
 from tuchanka.machines.systems.debian_image import mmdebstrap_command
-from tuchanka.topology.variables import make_environment
 
 CACHE = Path(os.environ.get("TUCHANKA_IMAGES", "/var/cache/tuchanka/images"))
 BUILD_S = 1800.0

@@ -7,6 +7,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from importlib import resources
 
+from tuchanka.base.child_environment import make_environment
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError
 from tuchanka.base.files import printable
 from tuchanka.cluster.deployment.asking import ask
@@ -15,7 +16,6 @@ from tuchanka.cluster.deployment.watchdogs import Device, Measurement
 from tuchanka.machines.base import Node
 from tuchanka.manage.operations.reboot import BOOT_ID, wait_for_boot
 from tuchanka.node.postgres.long_work import run_long
-from tuchanka.topology.variables import make_environment
 
 DEVICE = "/dev/watchdog"
 REPORT = "/var/lib/tuchanka-watchdog-report"

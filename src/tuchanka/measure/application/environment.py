@@ -6,10 +6,10 @@ from urllib.parse import quote, urlencode
 
 from psycopg import pq
 
+from tuchanka.base.child_environment import make_environment
 from tuchanka.machines.logbook import without_secrets
 from tuchanka.measure.client.target import Target
 from tuchanka.measure.client.urls import is_url
-from tuchanka.topology.variables import make_environment
 
 _VALUE = r"""(?:'[^']*'|"[^"]*"|[^\s'"&;]+)"""
 _NAME = r"(?:password|passwd|passphrase|[_-]pwd|[_-]pass|secret|token|(?:api|access|secret)[_-]?key)"

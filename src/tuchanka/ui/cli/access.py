@@ -9,6 +9,7 @@ import typer
 
 from tuchanka.api.opening import load_topology, open_as_described, open_lab
 from tuchanka.api.running import run
+from tuchanka.base.child_environment import make_environment
 from tuchanka.base.errors import InputError
 from tuchanka.base.files import write_atomically
 from tuchanka.base.runner import ENVIRONMENT
@@ -16,7 +17,6 @@ from tuchanka.cluster.deployment import secrets
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.system import hosts as hosts_file
 from tuchanka.topology.links import find_client_address
-from tuchanka.topology.variables import make_environment
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show_json

@@ -17,12 +17,12 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
+from tuchanka.base.child_environment import make_environment
 from tuchanka.base.errors import HostError
 from tuchanka.base.waiting import truth, wait_until
 from tuchanka.machines import programs
 from tuchanka.machines.providers import cgroups, linux, powerlog
 from tuchanka.machines.providers.paths import LabPaths
-from tuchanka.topology.variables import make_environment
 
 CACHE = Path("/var/cache/tuchanka/libvirt")
 """What libvirt found out about the host's QEMU, for all labs: it takes seconds."""

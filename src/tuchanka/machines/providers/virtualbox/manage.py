@@ -3,12 +3,12 @@
 import re
 from collections.abc import Sequence
 
+from tuchanka.base.child_environment import make_environment
 from tuchanka.base.errors import MachineError
 from tuchanka.base.runner import Completed
 from tuchanka.base.waiting import paced
 from tuchanka.machines import programs
 from tuchanka.machines.providers.host import search_path
-from tuchanka.topology.variables import make_environment
 
 PROGRAM = "VBoxManage"
 ABSENT = "install VirtualBox; see 'tuchanka doctor'"
