@@ -73,8 +73,8 @@ def test_planned_work_asks_before_it_loses_a_failover_slot_and_ends_a_hung_consu
     primary, standby = pair.primary, pair.standby
     create = "select pg_create_logical_replication_slot('feed', 'test_decoding', failover => true)"
     pair.sql(primary, create, database=client.DATABASE)
-    (alarm,) = json.loads(pair.run("--json", "alarms", status=1).stdout)
-    assert (alarm["name"], "slot feed" in alarm["why"][0]) == ("SlotAtRisk", True)
+    alarms = json.loads(pair.run("--json", "alarms", status=1).stdout)
+    assert [(alarm["name"], "slot feed" in alarm["why"][0]) for alarm in alarms] == [("SlotAtRisk", True)], alarms
     for words in (["switchover", INSTANCE], ["standby", primary], ["reboot", primary]):
         assert "feed" in pair.refuse(*words, code="not-confirmed", status=2)
     assert "feed" in pair.refuse("upgrade", INSTANCE, "--to", "18", code="not-confirmed", status=2)
