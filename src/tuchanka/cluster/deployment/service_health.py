@@ -12,7 +12,7 @@ from tuchanka.cluster.deployment.progress import Note
 from tuchanka.machines.base import Power, PowerState, make_ready
 from tuchanka.services import registry
 from tuchanka.services.archive.repository import is_repository_host
-from tuchanka.services.proxy.service import ProxyService, render_check
+from tuchanka.services.proxy.service import ProxyService, render_control
 from tuchanka.topology.endpoint import list_proxied
 from tuchanka.topology.services import ServiceMachine
 from tuchanka.topology.types import Cluster, Topology
@@ -37,7 +37,11 @@ async def wait_for_proxies(deployment: Deployment, machine: str, clusters: Itera
     """Wait until a login works through the machine's proxies for these clusters, or raise ``DeadlineExceeded``."""
     topology = deployment.topology
     instances = [instance for cluster in clusters for instance in cluster.instances]
-    scripts = [render_check(topology, proxied) for proxied in list_proxied(topology, machine) if proxied in instances]
+    scripts = [
+        render_control(topology, proxied, "check")
+        for proxied in list_proxied(topology, machine)
+        if proxied in instances
+    ]
     await deployment.machine(machine).run(
         ["systemctl", "start", "--no-block", *ProxyService().units(topology, machine)]
     )

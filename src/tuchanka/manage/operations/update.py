@@ -16,6 +16,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.health import list_problems
 from tuchanka.cluster.logical_slots import check_slots_before_absence
+from tuchanka.cluster.proxy_drain import drain_proxies, wait_for_long_transactions
 from tuchanka.cluster.replicas.keepers import find_silence, restart_keeper
 from tuchanka.cluster.state import ClusterState
 from tuchanka.cluster.state_store.journal import UpdateEntry, read_entry, write_entry
@@ -35,6 +36,7 @@ from tuchanka.manage.procedure.tasks import Act, Procedure, Task, carry_out
 from tuchanka.node.replica.server import stop_server
 from tuchanka.services.archive import repository
 from tuchanka.services.replicas import describe_copy
+from tuchanka.topology.endpoint import list_proxied
 from tuchanka.topology.types import Cluster
 
 
@@ -164,11 +166,18 @@ async def reboot_node(deployment: Deployment, cluster: Cluster, name: str, progr
     absence = await stack_of(cluster).plan_absence(deployment, cluster, name)
     await require_consent_to_return(deployment, cluster, [name])
     await check_slots_before_absence(deployment, cluster, [name], progress)
+    await wait_for_long_transactions(deployment, name, list_proxied(deployment.topology, name))
     gaps = await measure_work(deployment, cluster, partial(absence.leave, progress), progress)
-    await reboot_machine(deployment.machine(name), progress)
+    await _drain_and_reboot(deployment, name, progress)
     with progress.step("healthy", cluster.name) as note:
         await absence.rejoin(note)
     return gaps
+
+
+async def _drain_and_reboot(deployment: Deployment, name: str, progress: Progress) -> None:
+    """Reboot a machine after its proxies have lost their clients; a long transaction raises ``SwitchoverRefused``."""
+    async with drain_proxies(deployment, name, list_proxied(deployment.topology, name)):
+        await reboot_machine(deployment.machine(name), progress)
 
 
 async def measure_work(
@@ -207,7 +216,7 @@ async def _install(deployment: Deployment, machine: Node, progress: Progress, *,
     with progress.step("install", machine.name):
         await system_of(deployment.topology).installer.upgrade(machine)
     if reboot or (isinstance(machine, Power) and await needs_reboot(deployment, machine)):
-        await reboot_machine(machine, progress)
+        await _drain_and_reboot(deployment, machine.name, progress)
 
 
 async def update_repository_host(deployment: Deployment, progress: Progress) -> None:
@@ -283,7 +292,7 @@ async def update_witness(deployment: Deployment, name: str, progress: Progress, 
 async def reboot_witness(deployment: Deployment, name: str, progress: Progress) -> None:
     """Reboot the witness, if every cluster that uses it can do without its vote."""
     await refuse_without_spare_vote(deployment, name)
-    await reboot_machine(deployment.machine(name), progress)
+    await _drain_and_reboot(deployment, name, progress)
     await wait_for_clusters(deployment, name, progress)
 
 

@@ -1,6 +1,7 @@
-"""The program on a proxy: ``INSTANCE PORT VERB``. It pauses PgBouncer, watches HAProxy and reports problems."""
+"""The program on a proxy: ``INSTANCE PORT VERB``. It pauses, drains, watches and checks the proxy."""
 
 import json
+import os
 import subprocess
 import sys
 import time
@@ -9,6 +10,7 @@ from functools import partial
 from pathlib import Path
 
 from tuchanka.base.connections import FOR_TRANSACTION
+from tuchanka.node.proxy.drain import drain_pooler, hold_connections
 from tuchanka.node.proxy.haproxy import find_worker
 from tuchanka.node.proxy.lease import Lease
 from tuchanka.node.proxy.names import CHECK_ROLE, ProxyNames, Settings
@@ -17,6 +19,7 @@ from tuchanka.node.session import CONSOLE, Session
 
 LOOK_EVERY_S, UNIT_ENDS_S = 0.02, 86400.0
 LOGIN_S, CONFIRM_S = 5.0, 1.5
+DRAIN_VERBS = ("drain", "stop", "admit")
 NO_PRIMARY_S = 30.0
 """After the lease has ended, clients wait this long for a primary; then they get errors, as after a failover."""
 
@@ -115,14 +118,29 @@ def open_console(names: ProxyNames, port: int) -> Session:
     return Session(names.console, port, "proxy-control", CONSOLE)
 
 
+def run_drain_verb(names: ProxyNames, settings: Settings, verb: str) -> str:
+    """Run ``drain`` for all ports, ``stop`` for PgBouncer's port, or ``admit``; return the error, or nothing."""
+    if verb == "admit":
+        hold_connections(names, settings, ())
+        return ""
+    if verb == "stop" and not os.environ.get("MAINPID"):  # systemd also calls this after PgBouncer has exited
+        return ""
+    ports = (settings.port, settings.unpooled_port) if verb == "drain" else ()
+    return "" if drain_pooler(names, settings, ports) else f"a transaction outlasted {settings.pause_s} s"
+
+
 def main() -> int:
     """Run ``INSTANCE PORT VERB`` on a proxy machine, and return the exit status.
 
     ``pause``, ``hold`` (until the primary has moved) and ``resume`` control PgBouncer. ``prepare`` and ``watch``
-    route HAProxy to the primary. Any other verb prints the proxy's problems.
+    route HAProxy to the primary. ``DRAIN_VERBS`` free the proxy of its clients. Any other verb prints its problems.
     """
     instance, port, verb = sys.argv[1:]
     names, is_done = ProxyNames(instance), True
+    if verb in DRAIN_VERBS:
+        problem = run_drain_verb(names, read_settings(names), verb)
+        sys.stderr.write(problem and f"{problem}\n")
+        return int(bool(problem))
     console = open_console(names, int(port))
     if verb == "pause":
         is_done = tell_pgbouncer(console, "PAUSE")
@@ -133,6 +151,7 @@ def main() -> int:
         watch_haproxy(names, read_settings(names), console)
     elif verb == "prepare":
         prepare_route(names, read_settings(names))
+        hold_connections(names, read_settings(names), ())  # HAProxy may take over the port of a stopped PgBouncer
     elif verb == "resume":
         is_done = resume_clients(console)
     else:

@@ -18,7 +18,8 @@ LEASE_S = 3.0
 class Settings:
     """The file settings.json. ``nodes`` maps names to addresses, and ``budget`` is 0 without pooling.
 
-    A proxy ends its sessions when it has not reached a primary for ``silence_s``.
+    A proxy ends its sessions when it has not reached a primary for ``silence_s``. Planned work waits ``pause_s``
+    for a transaction.
     """
 
     address: str
@@ -30,6 +31,7 @@ class Settings:
     budget: int
     pool_size: int
     idle_timeout: str
+    pause_s: int = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +73,11 @@ class ProxyNames:
     def pause_mark(self) -> str:
         """The path of the systemd runtime directory that exists while PgBouncer's clients are paused."""
         return f"/run/proxy-pause-{self.instance}"
+
+    @property
+    def drain_table(self) -> str:
+        """The nftables table that holds back new connections while the proxy is drained."""
+        return f"tuchanka-proxy-{self.instance}-drain"
 
     @property
     def status_socket(self) -> str:

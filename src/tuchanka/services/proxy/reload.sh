@@ -1,17 +1,20 @@
 #!/bin/sh
-# Removes what is left of former proxies, and reloads the others. Only a restart of PgBouncer ends sessions.
+# Removes what is left of former proxies, and reloads the others. Only a restart of PgBouncer ends sessions;
+# it is needed after a change of the parameters that match $fixed.
 units=/etc/systemd/system
 for link in "$units"/multi-user.target.wants/proxy-pgbouncer@* "$units"/multi-user.target.wants/proxy-haproxy@*; do
     [ ! -L "$link" ] || [ -e "$link" ] || { systemctl stop "${link##*/}"; rm "$link"; }
 done
 systemctl daemon-reload
-list_fixed() { grep -E '^(listen_|pkt_buf|track_extra_parameters|disable_pqexec)' "$1"; }
+list_fixed() { grep -E "${fixed:?}" "$1"; }
 for folder in /etc/tuchanka/proxy/*; do
     [ -d "$folder" ] || continue
     instance=${folder##*/}
     if [ ! -e "$folder/haproxy.cfg" ]; then
         table="ip tuchanka-proxy-$instance"
-        [ ! -e "/run/proxy-route-$instance" ] || nft "table $table; delete table $table"
+        [ ! -e "/run/proxy-route-$instance" ] || for name in "$table" "$table-drain"; do
+            nft "table $name; delete table $name"
+        done
         rm -rf "$folder" "/run/proxy-route-$instance"
         rmdir --ignore-fail-on-non-empty /etc/tuchanka/proxy
         continue

@@ -8,11 +8,13 @@ HAProxy passes TLS on, so its clients see the server's certificate; PgBouncer pr
 
 import hashlib
 import hmac
+import re
 from collections.abc import Iterator, Mapping
 from importlib import resources
 from typing import Literal
 
 from tuchanka.base.files import File
+from tuchanka.base.quoting import with_variables
 from tuchanka.node.proxy.names import CHECK_ROLE, CONTROL, LOOKUP_ROLE, ProxyNames
 from tuchanka.services.base import Service, Sql, list_admitted_networks, unless_there
 from tuchanka.services.claims import OwnedPath, Port
@@ -30,7 +32,9 @@ UNITS = "/etc/systemd/system"
 SECRET = LOOKUP_ROLE
 """The name of the secret from which the passwords of both roles follow."""
 RELOAD_PGBOUNCER = "systemctl try-reload-or-restart 'proxy-pgbouncer@*'"
-RELOAD = resources.files(PACKAGE).joinpath("reload.sh").read_text(encoding="utf-8")
+FIXED = "^(listen_|pkt_buf|track_extra_parameters|disable_pqexec).*"
+"""The lines of pgbouncer.ini that only a restart can change."""
+RELOAD = with_variables(resources.files(PACKAGE).joinpath("reload.sh").read_text(encoding="utf-8"), fixed=FIXED)
 PROXY_PATHS = ("/etc/tuchanka/proxy/", f"{CONTROL}/", f"{UNITS}/proxy-")
 """How the paths of all its files begin."""
 
@@ -88,9 +92,17 @@ def locate_tls_file(instance: Instance, key: str) -> str:
     return ProxyNames(instance.name).find_config(f"{key.removesuffix('_file')}.pem")
 
 
-def render_check(topology: Topology, instance: Instance) -> str:
-    """Return the command that prints a proxy's problems."""
-    return f"python3 -IB {CONTROL} {instance.name} {find_endpoint(topology, instance).port} check"
+def render_control(topology: Topology, instance: Instance, verb: str) -> str:
+    """Return the command that runs a verb of the proxy's program; ``check`` prints the proxy's problems."""
+    return f"python3 -IB {CONTROL} {instance.name} {find_endpoint(topology, instance).port} {verb}"
+
+
+def ends_sessions(instance: Instance, before: Mapping[str, File], after: Mapping[str, File]) -> bool:
+    """Say whether this change of a machine's files stops or restarts the instance's HAProxy or PgBouncer."""
+    names = ProxyNames(instance.name)
+    old, new = (files.get(names.find_config("pgbouncer.ini"), File("")).content for files in (before, after))
+    old_lines, new_lines = ([line for line in text.splitlines() if re.match(FIXED, line)] for text in (old, new))
+    return names.find_config("haproxy.cfg") not in after or (bool(old) and old_lines != new_lines)
 
 
 class ProxyService(Service):
@@ -158,4 +170,4 @@ class ProxyService(Service):
 
     def check(self, topology: Topology, machine: str) -> str:
         """Return a script that logs in through each proxy."""
-        return "\n".join(render_check(topology, instance) for instance in list_proxied(topology, machine))
+        return "\n".join(render_control(topology, instance, "check") for instance in list_proxied(topology, machine))

@@ -61,6 +61,7 @@ def _render_instance(topology: Topology, machine: str, instance: Instance, proxy
         budget=derive_budget(instance, proxy) if proxy.is_pooled else 0,
         pool_size=proxy.pool_size,
         idle_timeout=of_pgbouncer["server_idle_timeout"],
+        pause_s=proxy.pause_s,
     )
     tls = {"certificate_file": TLS_CERTIFICATE, "key_file": TLS_KEY, "ca_file": LAB_CA}
     values = asdict(settings) | {

@@ -16,6 +16,7 @@ from tuchanka.cluster.deployment.secrets import certificate_files, forget_certif
 from tuchanka.cluster.deployment.servers import Bare, Servers
 from tuchanka.cluster.deployment.shared_state import STATE
 from tuchanka.cluster.deployment.system import SECOND_LINK, system_files
+from tuchanka.cluster.proxy_drain import drain_proxies, wait_for_long_transactions
 from tuchanka.machines.base import Node, Power, TwoLinks, make_ready
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.acting import copies
@@ -36,7 +37,7 @@ from tuchanka.services.archive import repository
 from tuchanka.services.archive.service import SERVER
 from tuchanka.services.node_package import HOME as PROGRAMS_HOME
 from tuchanka.services.node_package import LINK, render_package
-from tuchanka.services.proxy.service import PROXY_PATHS, RELOAD
+from tuchanka.services.proxy.service import PROXY_PATHS, RELOAD, ends_sessions
 from tuchanka.topology.endpoint import list_proxied, list_proxy_hosts
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import find_second_address, list_rewired
@@ -219,6 +220,8 @@ async def change_services(
     await add_packages(topology, machine)
     await carry_hosting_packages(deployment, machine)
     before = [old for old in earlier if old.topology.has_machine(name)]
+    for old in before:  # PgBouncer's unit drains it, but can't refuse to stop
+        await wait_for_long_transactions(old, name, _list_interrupted_proxies(old.topology, topology, name))
     if PROBE in paths:  # the node begins to use an archive
         await open_shared_directory(deployment, [name])
     elif directories := list_new_directories([old.topology for old in before], topology, name):
@@ -250,6 +253,15 @@ async def change_services(
             await machine.run(["systemctl", "try-restart", server])
     if units:
         await machine.run(["systemctl", "start", "--no-block", *units])
+
+
+def _list_interrupted_proxies(before: Topology, after: Topology, machine: str) -> list[Instance]:
+    """Return the instances whose proxy on the machine is stopped or restarted by this change of the topology."""
+    return [
+        instance
+        for instance in list_proxied(before, machine)
+        if ends_sessions(instance, machine_files(before, machine), machine_files(after, machine))
+    ]
 
 
 async def retire_node(deployment: Deployment, name: str, change: int) -> None:
@@ -297,7 +309,8 @@ async def retire_witness(deployment: Deployment, name: str) -> None:
 async def stop_services(deployment: Deployment, name: str) -> None:
     """Stop and disable the systemd units of a machine's optional services, such as proxies or backups."""
     if units := registry.units(deployment.topology, name):
-        await deployment.machine(name).run(["systemctl", "disable", "--quiet", "--now", *units], check=False)
+        async with drain_proxies(deployment, name, list_proxied(deployment.topology, name)):
+            await deployment.machine(name).run(["systemctl", "disable", "--quiet", "--now", *units], check=False)
 
 
 async def remove_installation(deployment: Deployment, name: str) -> None:
