@@ -31,7 +31,8 @@ def write_the_topology_of_the_readme(bed: Bed, program: Path) -> None:
     with bed.open_terminal(program, *init) as terminal:
         terminal.expect("cloud.: ")
         terminal.sendline("10.77.0.101")
-        for question in ("dc3]: ", r"clients \[.*]: ", "webhook.*none]: ", "Second repository.*none]: "):
+        optional = ("webhook.*none]: ", "Second repository.*none]: ", "Pooling.*none]: ")
+        for question in ("dc3]: ", r"clients \[.*]: ", *optional):
             terminal.expect(question)
             terminal.sendline()
         shown = terminal.read()

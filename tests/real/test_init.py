@@ -52,7 +52,8 @@ def test_init_asks_at_a_terminal_and_changes_no_server(bed: Bed):
     with bed.open_terminal(PROGRAM, "init", *HOSTS, "--ssh-config", bed.config) as terminal:
         answers = (("cloud.: ", "10.77.0.12"), ("of pg2.*cloud.: ", VIP[1]), ("dc3]: ", "A, b c"))
         answers += ((r"clients \[10.77.0.0/24]: ", ""),)
-        for question, answer in (*answers, ("webhook.*none]: ", ""), ("Second repository.*none]: ", "")):
+        answers += (("webhook.*none]: ", ""), ("Second repository.*none]: ", ""), ("Pooling.*none]: ", ""))
+        for question, answer in answers:
             terminal.expect(question)
             terminal.sendline(answer)
         shown = terminal.read()

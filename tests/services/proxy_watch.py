@@ -16,7 +16,8 @@ class MovedNames:
         return self.root + ProxyNames(self.instance).find_config(name)
 
     def __getattr__(self, name: str) -> str:
-        return self.root + getattr(ProxyNames(self.instance), name)
+        value = getattr(ProxyNames(self.instance), name)
+        return value if name in {"drain_table", "attribute"} else self.root + value
 
 
 if __name__ == "__main__":

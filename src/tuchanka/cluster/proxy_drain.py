@@ -32,17 +32,20 @@ select count(*) filter (where case
 
 @asynccontextmanager
 async def drain_proxies(deployment: Deployment, machine: str, instances: Sequence[Instance]) -> AsyncIterator[None]:
-    """Run the block after the machine's proxies for these instances have lost their clients.
+    """Run the block after the machine's proxies for these instances have lost their clients, and their VIPs.
 
     The proxies admit new clients after the block, or after a few seconds, whichever comes first.
 
     Raises:
-        SwitchoverRefused: a transaction outlasted ``pause_timeout``; the proxies serve on, and the block is not run.
+        SwitchoverRefused: a transaction outlasted ``pause_timeout``, or no other proxy works; the proxies serve on,
+            and the block is not run.
     """
     await wait_for_long_transactions(deployment, machine, instances)
     try:
         for instance in instances:
             await _wait_or_refuse(machine, instance, partial(_drain_once, deployment, machine, instance))
+            if instance.proxy_vip:
+                await _release_vip(deployment, machine, instance)
         yield
     finally:
         for instance in instances:
@@ -84,6 +87,16 @@ async def _drain_once(deployment: Deployment, machine: str, instance: Instance) 
     """Hold back a proxy's new clients, close those that are between transactions, and say whether none was left."""
     await _control(deployment, machine, instance, "drain")
     return await _has_no_sessions(deployment, machine, instance, CLOSE_IDLE)
+
+
+async def _release_vip(deployment: Deployment, machine: str, instance: Instance) -> None:
+    """Move the proxies' VIP to another node if the machine has it, or raise ``SwitchoverRefused``."""
+    try:
+        await _control(deployment, machine, instance, "release")
+    except CommandFailed as error:
+        what = f"the proxies' VIP has stayed on {machine}: {error.what}"
+        hint = "repair the other proxy, which 'tuchanka status' names, then repeat the command"
+        raise SwitchoverRefused(what, where=instance.name, hint=hint, code="proxy-not-drained") from error
 
 
 async def _has_no_sessions(deployment: Deployment, machine: str, instance: Instance, query: str) -> bool:

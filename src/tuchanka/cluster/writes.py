@@ -67,6 +67,10 @@ def _judge_with_primary(
         return _report_stopped_writes(name, f", because {primary.node} has lost the client network", cause)
     if symptom := _judge_vip(state, name, primary.node):
         return _report_stopped_writes(name, symptom, _find_cause(findings, OF_VIP), only_vip=has_proxy)
+    for vip in (vip for vip in state.vips if (vip.instance, vip.role) == (name, "proxy")):
+        if not (vip.nodes or state.is_vip_unknown(vip)):
+            symptom = f", because the proxies' VIP {vip.address} is not started"
+            return _report_stopped_writes(name, symptom, _find_cause(findings, OF_VIP), only_vip=True)
     if _refuses_commits(instance, primary):
         cause = _find_cause(findings, OF_COMMITS, {name_copy(name, copy.node) for copy in instance.copies})
         return _report_stopped_writes(name, "", cause)

@@ -15,6 +15,8 @@ PATIENCE = {
     "tcp_user_timeout": 10_000,
 }
 JDBC_PATIENCE = {"connectTimeout": 3, "socketTimeout": 30, "tcpKeepAlive": "true"}
+POOLER_CONNECT_S = 15
+"""At the proxies' VIP there is no other host to try, and a login waits during planned work and a failover."""
 JDBC_SERVER_TYPES = {"read-write": "primary", "prefer-standby": "preferSecondary"}
 
 
@@ -33,6 +35,7 @@ class Place:
     tls: Mapping[str, str] = field(default_factory=dict)
     """``sslmode`` and ``sslrootcert``, which libpq, asyncpg and pgjdbc all know."""
     password: str = field(default="", repr=False)
+    connect_s: int = PATIENCE["connect_timeout"]
 
     @property
     def _servers(self) -> str:
@@ -54,14 +57,15 @@ class Place:
     @property
     def libpq(self) -> str:
         """The connection URI for psql and other libpq clients, with timeouts that detect a dead server."""
-        return f"{self.uri}{'&' if self._choice or self.tls else '?'}{urlencode(PATIENCE)}"
+        timeouts = PATIENCE | {"connect_timeout": self.connect_s}
+        return f"{self.uri}{'&' if self._choice or self.tls else '?'}{urlencode(timeouts)}"
 
     @property
     def jdbc(self) -> str:
         """The JDBC URL for pgjdbc, with the wanted server role, TLS, and timeouts that detect a dead server."""
         choice = {"targetServerType": JDBC_SERVER_TYPES[self.attributes]} if self._choice else {}
         login = {name: value for name, value in (("user", self.role), ("password", self.password)) if value}
-        options = urlencode({**login, **choice, **self.tls, **JDBC_PATIENCE})
+        options = urlencode({**login, **choice, **self.tls, **JDBC_PATIENCE, "connectTimeout": self.connect_s})
         return f"jdbc:postgresql://{self._servers}/{quote(self.database, safe='')}?{options}"
 
     @property

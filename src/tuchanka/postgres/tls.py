@@ -56,5 +56,5 @@ def listen_addresses(instance: Instance, node: Node) -> str:
     """Return the value of ``listen_addresses``: the instance's own addresses, and those that the cluster needs."""
     if listens_everywhere(instance):
         return "*" if "*" in instance.listen_addresses else "0.0.0.0"  # noqa: S104 - the user has asked for it
-    needed = ("127.0.0.1", *map(str, list_addresses(node)), *(str(vip.address) for vip in instance.vips))
+    needed = ("127.0.0.1", *map(str, list_addresses(node)), *(str(vip.address) for vip in instance.server_vips))
     return ",".join(dict.fromkeys((*needed, *instance.listen_addresses)))

@@ -37,7 +37,7 @@ def find_endpoint(topology: Topology, instance: Instance) -> Endpoint:
     if instance.proxy:
         proxy = instance.proxy
         offset = BESIDE_SERVER_OFFSET if any(map(topology.is_node, proxy.machines)) else 0
-        hosts = tuple(map(topology.machine, proxy.machines))
+        hosts = (instance.proxy_vip,) if instance.proxy_vip else tuple(map(topology.machine, proxy.machines))
         return Endpoint("proxy", hosts, proxy.port or instance.port + offset, proxy.is_pooled)
     return find_direct_endpoint(topology, instance)
 

@@ -284,9 +284,20 @@ class Instance:
         return self.synchronous is not None and self.synchronous.fallback
 
     @property
-    def vips(self) -> tuple[Vip, ...]:
+    def proxy_vip(self) -> Vip | None:
+        """The VIP that follows a working proxy, whichever node is the primary."""
+        name = f"{self.name.replace('_', '-').strip('-')}-proxy"
+        return Vip(name, self.proxy.vip) if self.proxy and self.proxy.vip else None
+
+    @property
+    def server_vips(self) -> tuple[Vip, ...]:
         """The primary VIP, then the standby VIPs."""
         return (self.primary_vip, *self.standby_vips) if self.has_vip else self.standby_vips
+
+    @property
+    def vips(self) -> tuple[Vip, ...]:
+        """The servers' VIPs, then the proxies' VIP."""
+        return (*self.server_vips, self.proxy_vip) if self.proxy_vip else self.server_vips
 
     @property
     def paths(self) -> InstancePaths:

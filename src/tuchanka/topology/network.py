@@ -100,6 +100,13 @@ class Proxy:
             least=1,
         ),
     ]
+    vip: Annotated[
+        IPv4Address | None,
+        Key(
+            "Pacemaker only: the proxies' one address, which stays on a node for as long as that node's proxy works",
+            "Address",
+        ),
+    ] = None
     pooling: Annotated[
         Literal["none", "transaction"],
         Key("`none`: HAProxy alone; `transaction`: PgBouncer as well, which pauses clients during a switchover"),

@@ -68,9 +68,13 @@ def test_the_draft_is_the_recommended_example_with_an_archive():
         ([FLAT], {}),
         ([ROUTED], {"vip": "none"}),
         ([FLAT, [f"eth1 10.9.0.{number}/24" for number in (1, 2, 3)]], {"client_subnet": "10.77.0.0/24"}),
+        (
+            [FLAT, [f"eth1 10.9.0.{number}/24" for number in (1, 2, 3)]],
+            {"client_subnet": "10.77.0.0/24", "pooling": "transaction"},
+        ),
         ([(*FLAT[:2], "eth0 172.31.0.5/20")], {"addresses": {"admin@qw": "192.0.2.9"}}),
     ],
-    ids=["flat", "routed", "two networks", "nat"],
+    ids=["flat", "routed", "two networks", "pooling", "nat"],
 )
 def test_a_draft_with_every_option_has_at_most_20_lines(
     place: str, keys: dict[str, str], networks: list[Sequence[str]], options: dict[str, Any]
@@ -88,6 +92,18 @@ def test_the_commented_keys_work_where_they_stand():
     assert max(map(len, text.splitlines())) <= 80
     topology = parse(text.replace("# notify.", "notify.").replace("# second ", "second "), "my.toml")
     assert {problem.where for problem in lint(topology)}.isdisjoint({"archive", "notify"})
+
+
+def test_pooling_is_offered_with_its_cost_and_gives_the_vip_to_the_proxies(capsys: pytest.CaptureFixture[str]):
+    assert "proxy" not in draft(make_servers(FLAT)).text
+    assert "assuming none (option --pooling)" in capsys.readouterr().err
+    text = draft(make_servers(FLAT), pooling="transaction").text
+    (instance,) = parse(text, "my.toml").clusters[0].instances
+    assert [(vip.name, str(vip.address)) for vip in instance.vips] == [("shop-proxy", "10.77.0.101")]
+    assert (instance.proxy.machines, instance.proxy.is_pooled, "LISTEN" in text) == (("pg1", "pg2"), True, True)
+    for options in ({"pooling": "session"}, {"pooling": "transaction", "vip": "none"}):
+        with raises_code(InputError, "invalid-answer"):
+            draft(make_servers(FLAT), **options)
 
 
 def test_the_clients_networks_are_shown_and_can_be_chosen(capsys: pytest.CaptureFixture[str]):

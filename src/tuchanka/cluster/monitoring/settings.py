@@ -16,7 +16,7 @@ from tuchanka.topology.network import Proxy, Witness
 from tuchanka.topology.replicas import Replica
 from tuchanka.topology.types import Cluster, Node, Topology
 
-ADDRESSES = ("address", "client_address", "private_address", "bmc")
+ADDRESSES = ("address", "client_address", "private_address", "bmc", "vip")
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +94,7 @@ def _build_instance(primary_vip: Any, standby_vips: Any, synchronous: Any, proxy
         primary_vip=Vip(**_parse_addresses(primary_vip)),
         standby_vips=tuple(Vip(**_parse_addresses(vip)) for vip in standby_vips),
         synchronous=synchronous and Synchronous(**synchronous),
-        proxy=proxy and Proxy(**proxy),
+        proxy=proxy and Proxy(**_parse_addresses(proxy)),
         **plain,
     )
 
@@ -105,5 +105,5 @@ def _freeze_lists(members: dict[str, Any]) -> dict[str, Any]:
 
 
 def _parse_addresses(members: dict[str, Any]) -> dict[str, Any]:
-    """Return the JSON object of a machine or a VIP with its addresses parsed."""
+    """Return the JSON object of a machine, a proxy or a VIP with its addresses parsed."""
     return members | {name: IPv4Address(members[name]) for name in ADDRESSES if members.get(name)}

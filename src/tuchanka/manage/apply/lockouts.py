@@ -6,6 +6,7 @@ A reload ends no session, so such a client would fail only at its next login, lo
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, replace
 from ipaddress import ip_address
+from itertools import product
 
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, MachineError, Problem
 from tuchanka.cluster.contract.blueprint import with_topology
@@ -104,8 +105,9 @@ class _ClientSearch:
         if names.find_config("haproxy.cfg") in changed:
             address = find_client_address(self.applied.machine(proxy))
             admitted = find_proxy_rules(topology, instance).passing
-            for listening in {unpooled_port} if running.proxy and running.proxy.is_pooled else {port, unpooled_port}:
-                done = await machine.run(["ss", "-Htn", "state", "established", "src", f"{address}:{listening}"])
+            ports = {unpooled_port} if running.proxy and running.proxy.is_pooled else {port, unpooled_port}
+            for bound, listening in product(filter(None, (address, running.proxy and running.proxy.vip)), ports):
+                done = await machine.run(["ss", "-Htn", "state", "established", "src", f"{bound}:{listening}"])
                 peers = {ip_address(line.split()[-1].rpartition(":")[0]) for line in done.stdout.splitlines()}
                 refused = (peer for peer in peers - {address} if not any(peer in network for network in admitted))
                 clients += (f"{peer} on port {listening}" for peer in refused)

@@ -31,6 +31,7 @@ class Choices:
     passphrase_file: str
     apply_command: str = "tuchanka apply"
     vip: str | None = None
+    pooling: str | None = None
     sites: str | None = None
     port: str | None = None
     addresses: Mapping[str, str] = field(default_factory=dict)
@@ -79,6 +80,7 @@ def draft_topology(servers: Sequence[ServerFacts], choices: Choices, ask: Ask) -
     client_networks = _choose_client_networks(attachments[:2], choices.allow, ask)
     url_file = _choose_url_file(choices.url_file, ask)
     second_repository = _choose_second_repository(names[2], choices.second_repository, ask)
+    is_pooled = _choose_pooling(vip, choices.pooling, ask)
     release = nodes[0].release
     text = fill(
         "tuchanka.manage.init",
@@ -95,6 +97,7 @@ def draft_topology(servers: Sequence[ServerFacts], choices: Choices, ask: Ask) -
         usual_url_file=URL_FILE,
         second_repository=second_repository,
         vip=vip and _describe_vip(vip, choices.instance, names),
+        proxy=is_pooled and {"machines": names[:2], "pooling": "transaction", "vip": str(vip)},
         quote=_format_toml,
     )
     warnings = [*_list_warnings(members)]
@@ -192,6 +195,28 @@ def _parse_vip(servers: Sequence[ServerFacts], subnet: IPv4Network | None, text:
         if any(address.interface.ip == vip for address in server.addresses):
             raise ValueError(f"is an address of {server.host}")
     return vip
+
+
+def _choose_pooling(vip: IPv4Address | None, option: str | None, ask: Ask) -> bool:
+    """Say whether the VIP leads to PgBouncer, by the ``--pooling`` option or by asking; without a VIP it can't."""
+    if vip is None and option is None:
+        return False
+
+    def parse(text: str) -> bool:
+        if text.lower() not in {"transaction", "none"}:
+            raise ValueError("is neither transaction nor none")
+        if vip is None and text.lower() != "none":
+            raise ValueError("needs a VIP; without one, add a proxy to the file (docs/applications.md#use-a-proxy)")
+        return text.lower() != "none"
+
+    return Question(
+        "with PgBouncer on the nodes, clients of the VIP wait during a switchover and get no error, but transaction "
+        "pooling keeps no SET, LISTEN, temporary table or session lock; those and pg_dump need the unpooled port",
+        "Pooling (transaction or none)",
+        "--pooling transaction, or --pooling none",
+        parse,
+        "none",
+    ).resolve(option, ask)
 
 
 def _choose_sites(names: Sequence[str], choices: Choices, ask: Ask, *, is_routed: bool) -> list[str]:

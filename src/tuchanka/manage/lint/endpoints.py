@@ -1,5 +1,6 @@
 """Whether the sites' subnets, the VIPs and the proxies let clients and standbys find each primary. Pure."""
 
+import json
 import re
 from collections.abc import Iterator
 from difflib import get_close_matches
@@ -78,7 +79,8 @@ def _lint_vips(topology: Topology, cluster: Cluster, instance: Instance) -> Iter
     key = instance_key(cluster, instance)
     subnets = [*dict.fromkeys(str(topology.subnet_of(node)) for node in instance.nodes)]
     if instance.vips and len(subnets) > 1:
-        name = "primary_vip" if instance.has_vip else "standby_vips"
+        keys = {"primary_vip": instance.has_vip, "standby_vips": instance.standby_vips, "proxy.vip": True}
+        name = next(name for name, is_set in keys.items() if is_set)
         hint = f"remove {name}, and let clients use a proxy or the list of hosts that 'tuchanka uri' shows"
         yield Problem(f"{key}.{name}", f"a VIP can't move between the subnets {' and '.join(subnets)}", hint)
     must_be_told = cluster.traits.standbys_follow_vip and not instance.has_vip and len(instance.nodes) > 2
@@ -105,6 +107,10 @@ def _lint_proxy(topology: Topology, instance: Instance, proxy: Proxy, key: str) 
     if not others:
         what = f"the loss of {f'site {site}' if proxy.machines[1:] else proxy.machines[0]} cuts off all clients"
         yield Problem(f"{key}.machines", what, "add a proxy in another site", "warning")
+    nodes = [name for name in proxy.machines if topology.is_node(name)]
+    if proxy.vip and (len(nodes) < 2 or not {*nodes} <= {*instance.nodes}):
+        what = "needs proxies on two or more of the instance's nodes, and on no other node"
+        yield Problem(f"{key}.vip", what, f"set machines = {json.dumps(instance.nodes)}, or remove vip")
     rules = find_proxy_rules(topology, instance)
     yield from (Problem(f"{key}.accept_networks", breach, BREACH_HINT) for breach in rules.breaches)
     hint = "let these clients connect to the nodes, or see docs/applications.md#access-rules-of-proxies"

@@ -28,6 +28,8 @@ def _host_names(topology: Topology) -> Iterator[tuple[str, str]]:
             yield f"{key}.primary_vip.name", instance.primary_vip.name
             for index, vip in enumerate(instance.standby_vips):
                 yield f"{key}.standby_vips[{index}].name", vip.name
+            if instance.proxy_vip:
+                yield f"{key}.proxy.vip", instance.proxy_vip.name
 
 
 def _target_names(topology: Topology) -> Iterator[tuple[str, str]]:
@@ -93,6 +95,8 @@ def _addresses(topology: Topology) -> Iterator[tuple[str, str, IPv4Address, IPv4
                 yield f"{key}.primary_vip.address", instance.primary_vip.name, instance.primary_vip.address, subnet
             for index, vip in enumerate(instance.standby_vips):
                 yield f"{key}.standby_vips[{index}].address", vip.name, vip.address, subnet
+            if instance.proxy_vip:
+                yield f"{key}.proxy.vip", instance.proxy_vip.name, instance.proxy_vip.address, subnet
 
 
 def _list_second_addresses(topology: Topology) -> Iterator[tuple[str, str, IPv4Address, IPv4Network]]:

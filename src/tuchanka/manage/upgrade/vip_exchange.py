@@ -70,7 +70,7 @@ async def vip_pairs(deployment: Deployment, move: Move) -> dict[str, str]:
             raise InputError(
                 what, where=instance.name, hint="move the whole instance, or cut over without --take-vip"
             )
-    return {vip.name: other.name for vip, other in zip(source.vips, target.vips, strict=False)}
+    return {vip.name: other.name for vip, other in zip(source.server_vips, target.server_vips, strict=False)}
 
 
 def vip_changes(topology: Topology, move: Move) -> dict[IPv4Address, Vip]:
@@ -91,7 +91,7 @@ def with_changes(topology: Topology, found: Mapping[IPv4Address, Vip]) -> Topolo
         for instance in cluster.instances:
             if not instance.has_vip:
                 continue
-            primary, *standbys = (found.get(vip.address, vip) for vip in instance.vips)
+            primary, *standbys = (found.get(vip.address, vip) for vip in instance.server_vips)
             topology = with_instance(topology, replace(instance, primary_vip=primary, standby_vips=tuple(standbys)))
     return topology
 

@@ -13,7 +13,7 @@
 use strict;
 use warnings;
 
-my ( $CIB_S, $ANSWER_S ) = ( $ENV{TUCHANKA_CIB_S} // 2, 3 );
+my ( $CIB_S, $ANSWER_S, $LEASE_LOOKS ) = ( $ENV{TUCHANKA_CIB_S} // 2, 3, 60 );
 my %option = @ARGV ? ( action => $ARGV[-1] =~ s/^.*=//r ) : do { local $/; ( <STDIN> // '' ) =~ /^\s*(\w+)\s*=\s*(.*?)\s*$/mg };
 my $action = $option{action} // 'reboot';
 
@@ -39,10 +39,33 @@ sub find_elements {
     return map { +{/([\w-]+)="([^"]*)"/g} } $cib =~ /<$tag(\s(?:[^>"]|"[^"]*")*)>/g;
 }
 
-# The parts of a pair are its servers, the agent for its failback, and the VIPs that can run only beside its servers.
+# Returns instance => the resource of its proxies' VIP.
+sub map_proxy_vips {
+    my ( $cib, @instances ) = @_;
+    my %resources = map { ( $_->{id} // '' => $_->{rsc} ) } find_elements( $cib, 'rsc_location' );
+    return map { ( $_ => $resources{"$_-proxies"} ) } grep { $resources{"$_-proxies"} } @instances;
+}
+
+# Pacemaker starts the proxies' VIP without a promotion, so the other node's lease on it must be over (lease.nft).
+# It usually is, because it ends before this node forms its own membership.
+sub outlast_lease {
+    my ($instance) = @_;
+    for ( 1 .. $LEASE_LOOKS ) {
+        my $granted = qx(nft list set inet tuchanka-lease-$instance granted);
+        last   if $?;
+        return if $granted !~ /elements/;
+        select undef, undef, undef, 0.05;
+    }
+    refuse("the other node may still answer at the VIP of the proxies of $instance");
+}
+
+# The parts of a pair are its servers, the agent for its failback, the VIPs that can run only beside its servers, and the
+# VIP of its proxies.
 sub list_unprotected {
     my ( $cib, @instances ) = @_;
     my %agents = map { ( $_ => 'ocf:tuchanka:pgsqlms', "$_-home" => 'ocf:tuchanka:caught-up' ) } @instances;
+    my %proxy_vips = map_proxy_vips( $cib, @instances );
+    $agents{$_} = 'ocf:heartbeat:IPaddr2' for values %proxy_vips;
     for my $colocation ( find_elements( $cib, 'rsc_colocation' ) ) {
         my ( $name, $with, $score ) = map { $_ // '' } @{$colocation}{qw(rsc with-rsc score)};
         next if $name !~ /-vip$/ || $score ne 'INFINITY';
@@ -66,14 +89,18 @@ my @instances = split /,/, $option{instances} // '';
 exit 1 if $action !~ /^(?:off|reboot|unprotected)$/ || !@instances;
 
 # The CIB comes first, because a keeper that agrees also shuts the other node out.
-my @unprotected = list_unprotected( read_cib(), @instances );
+my $cib         = read_cib();
+my @unprotected = list_unprotected( $cib, @instances );
 if ( $action eq 'unprotected' ) {
     print map { "$_\n" } @unprotected;
     exit 0;
 }
 refuse("it does not protect @unprotected") if @unprotected;
 require( $ENV{TUCHANKA_PAIR_PL} // '/usr/lib/ocf/resource.d/tuchanka/pair.pl' );
-exit( ( grep { Pair::ask( $_, 'fence', $ANSWER_S ) ne 'yes' } @instances ) ? 1 : 0 );
+exit 1 if grep { Pair::ask( $_, 'fence', $ANSWER_S ) ne 'yes' } @instances;
+my %proxy_vips = map_proxy_vips( $cib, @instances );
+outlast_lease($_) for keys %proxy_vips;
+exit 0;
 
 __DATA__
 <?xml version="1.0" ?>

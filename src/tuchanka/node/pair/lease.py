@@ -20,6 +20,7 @@ LONGEST_RECENT_MS = 500
 MARGIN_MS = 200
 """For a packet's way, and for clocks that differ. The promotion takes further time."""
 ZERO = bytes(4)
+NO_VIP = "0.0.0.0"  # noqa: S104 - no packet has this destination
 RETRY_S = 1.0
 
 
@@ -33,6 +34,7 @@ def render_rules(settings: Settings, links: list[int]) -> str:
     return RULES.substitute(
         table=TABLE.format(instance=settings.instance),
         links=", ".join(map(str, links)),
+        vip=settings.proxy_vip or NO_VIP,
         recent=f"{min(settings.lease_ms // 3, LONGEST_RECENT_MS)}ms",
         lease=f"{settings.lease_ms}ms",
         granted=f"{settings.lease_ms + MARGIN_MS}ms",
@@ -47,7 +49,7 @@ class Lease:
         self._table, self._port = TABLE.format(instance=settings.instance), settings.port.to_bytes(2, "big")
         self._gated = f"inet {self._table} gated"
         self._loaded, self._error, self._retry_at = "", "", 0.0
-        self._has_expired = self._was_gated = False
+        self._has_expired = self._was_gated = self._was_vip_gated = False
 
     def has_table(self) -> bool:
         """Say whether the rules are loaded; a reload of the host's firewall may remove them."""
@@ -82,6 +84,8 @@ class Lease:
         if (rules != self._loaded or is_missing) and self._run_nft(rules + gate * (is_missing and self._was_gated)):
             self._loaded = rules
         is_gated, is_valid = self.is_gated(), self.is_valid()
+        if self.settings.proxy_vip:
+            self._keep_vip_gate(is_valid=is_valid, was_removed=is_missing)
         if self.copy.is_sole() or (is_valid and self.copy.is_standby()):
             self.admit_clients()
         elif is_valid and not is_gated and self.copy.is_primary() and self.host.has_pacemaker():
@@ -93,6 +97,19 @@ class Lease:
             LOG.warning("clients wait, because %s has not renewed the primary's lease", self.settings.peer)
         self._has_expired = has_expired
         return self.settings.lease_ms * is_gated
+
+    def _keep_vip_gate(self, *, is_valid: bool, was_removed: bool) -> None:
+        """Let the proxies' VIP answer only during the lease, unless this copy is the sole one.
+
+        The peer's commit fence would start that VIP, whichever role this copy has.
+        """
+        is_gated = self.host.has_element(self._table, "vip_gated", ZERO)
+        needs_gate = (is_valid and self.host.has_pacemaker()) or (was_removed and self._was_vip_gated)
+        self._was_vip_gated = (is_gated or needs_gate) and not self.copy.is_sole()
+        if is_gated and not self._was_vip_gated:
+            self._run_nft(f"flush set inet {self._table} vip_gated\n")
+        elif self._was_vip_gated and not is_gated:
+            self._run_nft(f"add element inet {self._table} vip_gated {{ 0 }}\n")
 
     def admit_clients(self) -> None:
         """Let clients in without a lease. The caller knows that this copy can't be replaced as the primary."""

@@ -80,7 +80,7 @@ class Settings:
     ``standby_names`` is the value of ``synchronous_standby_names`` in postgresql.conf. The primary goes on alone when
     its standby has not confirmed a commit for ``patience_s``; a standby that makes progress gets ``max_wait_s``.
     A fenced peer is kept out of Corosync for ``reset_s``.
-    With the commit fence, a primary has a lease of ``lease_ms``.
+    With the commit fence, a primary has a lease of ``lease_ms``, and so has the node with the ``proxy_vip``.
     ``all_instances`` are those of the cluster if all of them are pairs, and is empty otherwise.
     """
 
@@ -97,6 +97,7 @@ class Settings:
     failover_slots: bool = False
     max_wait_s: int = 0
     lease_ms: int = 0
+    proxy_vip: str = ""
 
 
 def find_settings_file(instance: str) -> str:
@@ -107,8 +108,9 @@ def find_settings_file(instance: str) -> str:
 def write_settings(settings: Settings) -> str:
     """Return the text of the settings file."""
     fields = asdict(settings)
-    if not settings.lease_ms:  # the previous release rejects that key
-        del fields["lease_ms"]
+    for key in ("lease_ms", "proxy_vip"):
+        if not fields[key]:  # the previous release rejects that key
+            del fields[key]
     return json.dumps(fields, indent=2) + "\n"
 
 

@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 
 from tuchanka.base.connections import FOR_TRANSACTION
+from tuchanka.node.proxy.address import release_vip
 from tuchanka.node.proxy.drain import drain_pooler, hold_connections
 from tuchanka.node.proxy.haproxy import find_worker
 from tuchanka.node.proxy.lease import Lease
@@ -19,7 +20,8 @@ from tuchanka.node.session import CONSOLE, Session
 
 LOOK_EVERY_S, UNIT_ENDS_S = 0.02, 86400.0
 LOGIN_S, CONFIRM_S = 5.0, 1.5
-DRAIN_VERBS = ("drain", "stop", "admit")
+DRAIN_VERBS = ("drain", "stop", "release", "admit")
+NONLOCAL_BIND = Path("/proc/sys/net/ipv4/ip_nonlocal_bind")
 NO_PRIMARY_S = 30.0
 """After the lease has ended, clients wait this long for a primary; then they get errors, as after a failover."""
 
@@ -118,15 +120,34 @@ def open_console(names: ProxyNames, port: int) -> Session:
     return Session(names.console, port, "proxy-control", CONSOLE)
 
 
+def prepare_start(names: ProxyNames, settings: Settings) -> None:
+    """Prepare the machine for a start or a reload of HAProxy, which also precedes PgBouncer's start."""
+    prepare_route(names, settings)
+    hold_connections(names, settings, ())  # HAProxy may take over the port of a stopped PgBouncer
+    if settings.vip:  # both listen on the VIP while another node has it
+        NONLOCAL_BIND.write_text("1\n", encoding="utf-8")
+
+
 def run_drain_verb(names: ProxyNames, settings: Settings, verb: str) -> str:
-    """Run ``drain`` for all ports, ``stop`` for PgBouncer's port, or ``admit``; return the error, or nothing."""
+    """Run a step of a drain, and return the error, or nothing.
+
+    ``drain`` is for all ports, and ``stop`` for PgBouncer's port. ``release`` then moves the VIP to another node, and
+    ``admit`` ends the drain.
+    """
+    ports = (settings.port, settings.unpooled_port)
     if verb == "admit":
+        Path(names.release_mark).unlink(missing_ok=True)
         hold_connections(names, settings, ())
         return ""
+    if verb == "release":
+        hold_connections(names, settings, ports)
+        has_left = release_vip(names, settings.vip)
+        hold_connections(names, settings, ports)  # until the clients know the VIP's new node
+        return "" if has_left else f"no other proxy has taken {settings.vip}"
     if verb == "stop" and not os.environ.get("MAINPID"):  # systemd also calls this after PgBouncer has exited
         return ""
-    ports = (settings.port, settings.unpooled_port) if verb == "drain" else ()
-    return "" if drain_pooler(names, settings, ports) else f"a transaction outlasted {settings.pause_s} s"
+    is_drained = drain_pooler(names, settings, ports if verb == "drain" else ())
+    return "" if is_drained else f"a transaction outlasted {settings.pause_s} s"
 
 
 def main() -> int:
@@ -150,8 +171,7 @@ def main() -> int:
     elif verb == "watch":
         watch_haproxy(names, read_settings(names), console)
     elif verb == "prepare":
-        prepare_route(names, read_settings(names))
-        hold_connections(names, read_settings(names), ())  # HAProxy may take over the port of a stopped PgBouncer
+        prepare_start(names, read_settings(names))
     elif verb == "resume":
         is_done = resume_clients(console)
     else:

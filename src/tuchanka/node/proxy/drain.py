@@ -9,8 +9,7 @@ from collections.abc import Collection, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from tuchanka.node.proxy.names import ProxyNames, Settings
-from tuchanka.node.proxy.watch import NFT_S
+from tuchanka.node.proxy.names import NFT_S, ProxyNames, Settings
 from tuchanka.node.session import CONSOLE, Session
 
 HOLD_S, RENEW_S, LOOK_EVERY_S = 5, 1.0, 0.02
@@ -25,7 +24,8 @@ IDLE_S = 0.7
 def render_hold(names: ProxyNames, settings: Settings, ports: Collection[int]) -> str:
     """Return the script for nft that holds back new connections to ``ports`` for ``HOLD_S``. Pure.
 
-    They are refused, so that clients try the next proxy.
+    At the machine's address they are refused, so that clients try the next proxy. At the VIP they get no answer, so
+    that TCP repeats them until the VIP has moved; that chain comes before the resets of ``vips.nft``.
     """
     table = f"table ip {names.drain_table}"
     script = f"{table}\ndelete {table}\n"
@@ -38,6 +38,9 @@ def render_hold(names: ProxyNames, settings: Settings, ports: Collection[int]) -
         f"set held {{ type inet_service; flags timeout; elements = {{ {elements} }}; }}",
         f"chain input {{ type filter hook input priority -10; {refuse}; }}",
     ]
+    if settings.vip:
+        drop = f"ip daddr {settings.vip} {is_new} drop"
+        parts.append(f"chain prerouting {{ type filter hook prerouting priority -10; {drop}; }}")
     return f"{script}{table} {{ {'; '.join(parts)}; }}\n"
 
 

@@ -10,6 +10,7 @@ CHECK_EVERY_S, CHECK_S = 0.1, 1.0
 """HAProxy's interval between role checks, and the time for an answer."""
 PRIMARY_CHECK_EVERY_S = 0.3
 """The interval for a node that passes the check; HAProxy also allows each check this long to connect."""
+NFT_S = 20.0
 LEASE_S = 3.0
 """A pause ends if its lease is not renewed for so long."""
 
@@ -19,7 +20,7 @@ class Settings:
     """The file settings.json. ``nodes`` maps names to addresses, and ``budget`` is 0 without pooling.
 
     A proxy ends its sessions when it has not reached a primary for ``silence_s``. Planned work waits ``pause_s``
-    for a transaction.
+    for a transaction. ``vip`` is the proxies' VIP, if this machine can have it.
     """
 
     address: str
@@ -32,6 +33,7 @@ class Settings:
     pool_size: int
     idle_timeout: str
     pause_s: int = 5
+    vip: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +80,16 @@ class ProxyNames:
     def drain_table(self) -> str:
         """The nftables table that holds back new connections while the proxy is drained."""
         return f"tuchanka-proxy-{self.instance}-drain"
+
+    @property
+    def attribute(self) -> str:
+        """Pacemaker's node attribute that is 1 where the proxy can serve the proxies' VIP."""
+        return f"proxy-{self.instance}"
+
+    @property
+    def release_mark(self) -> str:
+        """The path of the file with the monotonic time until which planned work wants the VIP on another node."""
+        return f"/run/proxy-release-{self.instance}"
 
     @property
     def status_socket(self) -> str:

@@ -15,6 +15,7 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import NoReturn
 
+from tuchanka.node.proxy.address import VipOffer
 from tuchanka.node.proxy.haproxy import (
     NO_NODE,
     SESSIONS,
@@ -26,14 +27,15 @@ from tuchanka.node.proxy.haproxy import (
     tell_haproxy,
     write_route,
 )
-from tuchanka.node.proxy.names import CHECK_EVERY_S, CHECK_S, ProxyNames, Settings
+from tuchanka.node.proxy.names import CHECK_EVERY_S, CHECK_S, NFT_S, ProxyNames, Settings
 from tuchanka.node.proxy.pools import PoolLimiter
 from tuchanka.node.session import Session
 from tuchanka.node.systemd import notify_systemd
 
 SOON_S = 0.03
 PROBE_EVERY_S, UNREACHABLE_S = 0.5, 1.5
-REPEAT_S, NFT_S = 5.0, 20.0
+REPEAT_S = 5.0
+VIP_PROBE_EVERY_S = 2.0
 
 
 def decide_route(worker: Worker, last: str) -> str:
@@ -76,9 +78,9 @@ def prepare_route(names: ProxyNames, settings: Settings) -> None:
 class PortProbe:
     """Connects to a server's port again and again, without waiting."""
 
-    def __init__(self) -> None:
+    def __init__(self, every_s: float = PROBE_EVERY_S) -> None:
         self._socket: socket.socket | None = None
-        self._began = -math.inf
+        self._began, self._every_s = -math.inf, every_s
 
     def has_connected(self, address: str, port: int) -> bool:
         """Say whether a TCP connection has succeeded since the last call, and start the next attempt when due."""
@@ -86,7 +88,7 @@ class PortProbe:
         if self._socket and select.select([], [self._socket], [], 0)[1]:
             is_connected = not self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
             self.close()
-        if time.monotonic() - self._began > PROBE_EVERY_S:
+        if time.monotonic() - self._began > self._every_s:
             self.close()
             self._socket, self._began = socket.socket(), time.monotonic()
             self._socket.settimeout(0)
@@ -99,6 +101,21 @@ class PortProbe:
         if self._socket:
             self._socket.close()
         self._socket = None
+
+
+class PrimaryPort:
+    """Finds out whether this machine reaches the primary's port: a firewall may let only the role check through."""
+
+    def __init__(self, names: ProxyNames, settings: Settings) -> None:
+        self._names, self._settings = names, settings
+        self._probe, self._connected_at = PortProbe(VIP_PROBE_EVERY_S), -math.inf
+
+    def is_open(self) -> bool:
+        """Say whether the last attempt to connect has succeeded, and start the next attempt when due."""
+        address = self._settings.nodes.get(read_route(self._names))
+        if address and self._probe.has_connected(address, self._settings.server_port):
+            self._connected_at = time.monotonic()
+        return time.monotonic() - self._connected_at < VIP_PROBE_EVERY_S + 1
 
 
 class Watch:
@@ -192,8 +209,11 @@ def watch_haproxy(names: ProxyNames, settings: Settings, console: Session) -> No
     """Keep HAProxy pointed at the primary and PgBouncer's pools within their budget, until the unit is stopped."""
     prepare_route(names, settings)
     watch, limiter = Watch(names, settings, console), PoolLimiter(console, settings)
+    offer, primary_port = VipOffer(names, settings, console), PrimaryPort(names, settings)
     while True:
         is_settled = watch.look()
+        if settings.vip:
+            offer.look(has_primary=primary_port.is_open() and is_settled)
         if settings.budget:
             limiter.look()
         notify_systemd(b"WATCHDOG=1")

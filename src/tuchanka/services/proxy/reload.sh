@@ -15,7 +15,7 @@ for folder in /etc/tuchanka/proxy/*; do
         [ ! -e "/run/proxy-route-$instance" ] || for name in "$table" "$table-drain"; do
             nft "table $name; delete table $name"
         done
-        rm -rf "$folder" "/run/proxy-route-$instance"
+        rm -rf "$folder" "/run/proxy-route-$instance" "/run/proxy-release-$instance"
         rmdir --ignore-fail-on-non-empty /etc/tuchanka/proxy
         continue
     fi

@@ -62,10 +62,12 @@ def _render_instance(topology: Topology, machine: str, instance: Instance, proxy
         pool_size=proxy.pool_size,
         idle_timeout=of_pgbouncer["server_idle_timeout"],
         pause_s=proxy.pause_s,
+        vip=str(proxy.vip) if proxy.vip and topology.is_node(machine) else "",
     )
     tls = {"certificate_file": TLS_CERTIFICATE, "key_file": TLS_KEY, "ca_file": LAB_CA}
     values = asdict(settings) | {
         "instance": instance,
+        "addresses": [*filter(None, (settings.address, settings.vip))],
         "source": topology.machine(machine).address,
         "proxy": proxy,
         "names": names,

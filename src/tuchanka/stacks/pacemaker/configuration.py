@@ -371,9 +371,9 @@ def is_foreseen(action: str, resource: str, cluster: Cluster, keys: Collection[s
     banned = {ban[1] for ban in map(BAN.fullmatch, keys) if ban}
     if resource in banned or f"resource {resource}-clone meta clone-max" in keys:
         return action in {"Start", "Stop"}
-    standbys = (f"{vip.name}-vip" for instance in cluster.instances for vip in instance.standby_vips)
+    vips = (vip for instance in cluster.instances for vip in (*instance.standby_vips, instance.proxy_vip) if vip)
     fences = (name(node.name) for node in cluster.nodes for name in (device_resource, name_commit_fence))
-    return resource in {*standbys, *fences, "watchdog"}
+    return resource in {*(f"{vip.name}-vip" for vip in vips), *fences, "watchdog"}
 
 
 async def _render(deployment: Deployment, topology: Topology, cluster: Cluster, node: Node) -> str:

@@ -100,6 +100,9 @@ def _instance(cluster: Cluster, instance: Instance) -> Iterator[Problem]:
     if instance.standby_vips:
         what = "vip-manager supports only the primary's VIP"
         yield Problem(f"{key}.standby_vips", what, "remove standby_vips, and connect readers to the nodes' addresses")
+    if instance.proxy_vip:
+        what = "needs Pacemaker, because vip-manager moves an address only with the primary"
+        yield Problem(f"{key}.proxy.vip", what, "remove vip, and let clients list the proxies")
     if instance.failback == "automatic":
         yield Problem(f"{key}.failback", "Patroni never moves a primary back by itself", 'set "wait"')
     if instance.found and instance.found.replication == "unknown":

@@ -20,7 +20,7 @@ from tuchanka.manage.client_timeout import describe_client_timeout, find_client_
 from tuchanka.manage.client_tls import choose_tls, list_hosts
 from tuchanka.manage.databases.connecting import complete_login, find_missing_file, find_password
 from tuchanka.node.postgres.psql import AS_POSTGRES
-from tuchanka.postgres.clients import Place
+from tuchanka.postgres.clients import POOLER_CONNECT_S, Place
 from tuchanka.services.base import LAB_CA
 from tuchanka.topology.endpoint import (
     Endpoint,
@@ -94,7 +94,8 @@ def uri(
         attributes = reached.attributes
         if read:
             attributes = "prefer-standby" if reached.kind == "hosts" and not replica else "any"
-        return Place(",".join(hosts), reached.port, database, user, attributes, tls, find_password(chosen, user))
+        place = Place(",".join(hosts), reached.port, database, user, attributes, tls, find_password(chosen, user))
+        return replace(place, connect_s=POOLER_CONNECT_S) if chosen.proxy_vip in reached.hosts else place
 
     place = locate(endpoint)
     unpooled_uri = place.libpq if read else locate(bypass).libpq

@@ -37,6 +37,14 @@ def init(
         str | None,
         typer.Option(metavar="ADDRESS", help="A free address that follows the primary, or none.", show_default="ask"),
     ] = None,
+    pooling: Annotated[
+        str | None,
+        typer.Option(
+            metavar="MODE",
+            help="transaction, for PgBouncer at the VIP, which keeps no session state; or none.",
+            show_default="ask",
+        ),
+    ] = None,
     sites: Annotated[
         str | None, typer.Option(metavar="A,B,C", help="The data centre or rack of each server.", show_default="ask")
     ] = None,
@@ -101,6 +109,7 @@ def init(
         passphrase_file=locate_passphrase(file).name,
         apply_command="tuchanka apply" if file.name == LOCAL_FILE.name else "tuchanka --topology FILE apply",
         vip=vip,
+        pooling=pooling,
         sites=sites,
         port=port,
         allow=allow,

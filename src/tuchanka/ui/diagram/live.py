@@ -57,7 +57,7 @@ def _machine(cluster: Cluster, node: Node, state: ClusterState) -> MachineBox:
     for instance in cluster.instances:
         copy = state.instance(instance.name).copy(node.name)
         vips = tuple(
-            VipTag(vip.name, vip.address, "primary" if vip.role == "primary" else "standby")
+            VipTag(vip.name, vip.address, "standby" if vip.role == "standby" else "primary")
             for vip in state.vips
             if vip.instance == instance.name and node.name in vip.nodes
         )

@@ -106,3 +106,17 @@ def test_status_names_the_unprotected_resources_before_a_failover(node: Node):
     assert complaint.startswith("the commit fence does not protect ip, so")
     node.imitate("cibadmin", "exit 102")
     assert list_complaints() == []
+
+
+@pytest.mark.parametrize(
+    ("nft", "looks", "status"),
+    [("", 1, 0), ("[ -e ended ] || echo 'elements = { 0 }'; touch ended", 2, 0), ("exit 1", 1, 1)],
+    ids=["lease has ended", "lease is ending", "no table"],
+)
+def test_the_proxies_vip_is_protected_once_the_peers_lease_has_ended(node: Node, nft: str, looks: int, status: int):
+    add_to_cib(node, ADDRESS.format("db-proxy-vip") + '<rsc_location id="db-proxies" rsc="db-proxy-vip"/>')
+    node.imitate("nft", nft)
+    assert fence(node, "unprotected").stdout == ""
+    with node.run_keeper("yes"):
+        assert fence(node).returncode == status
+    assert (node.home / "calls").read_text().count("nft list set inet tuchanka-lease-db granted") == looks

@@ -1,5 +1,6 @@
 """The rules of the lease with real packets, between two network namespaces of the test's own."""
 
+import errno
 import os
 import select
 import socket
@@ -10,18 +11,20 @@ from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from tests.patience import HANGS_S, until
 from tests.stacks.pacemaker.pair.test_local_server import SETTINGS
 from tuchanka.machines.providers.linux import enter_network_namespace
-from tuchanka.node.pair.lease import TABLE, ZERO, render_rules
+from tuchanka.node.pair.lease import TABLE, ZERO, Lease, render_rules
 from tuchanka.node.pair.netfilter import has_element, has_table
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")]
 
 LINK, NAME = 5405, TABLE.format(instance=SETTINGS.instance)
+VIP = "192.0.2.100"
 DEAF = "table inet deaf { chain in { type filter hook input priority 0; meta l4proto udp drop; }; }"
 
 
@@ -101,3 +104,30 @@ def test_a_request_waits_for_the_lease_and_its_session_continues(sides: tuple[Si
             session.recv(1)
         until(lambda: exchange(sides) and select.select([session], [], [], 0)[0])
         assert session.recv(9) == b"Q"
+
+
+def test_the_proxies_vip_needs_the_lease_unless_its_node_has_the_sole_copy(sides: tuple[Side, Side]):
+    client, holder = sides
+    holder.run("ip", "address", "add", f"{VIP}/24", "dev", "wire")
+
+    def run_nft(argv: list[str], _seconds: float, script: str) -> str:
+        return subprocess.run(argv, input=script, capture_output=True, text=True, check=False).stderr
+
+    host = Mock(has_table=has_table, has_element=has_element, run_command=run_nft, read_clock=float)
+    host.read_corosync_conf.return_value = ""
+    copy = Mock(host=host, **{"is_sole.return_value": False})
+    lease = Lease(replace(SETTINGS, lease_ms=1500, proxy_vip=VIP), copy)
+
+    def is_answering() -> bool:
+        holder.call(lease.keep)
+        with client.call(socket.socket) as asking:
+            asking.settimeout(0.2)
+            return asking.connect_ex((VIP, 5532)) == errno.ECONNREFUSED
+
+    until(lambda: exchange((holder, client)) and is_answering() and holder.has("vip_gated"))
+    until(lambda: not holder.has("lease"))
+    assert not is_answering()
+    holder.run("nft", f"delete table inet {NAME}")
+    assert not is_answering()
+    copy.is_sole.return_value = True
+    until(is_answering)

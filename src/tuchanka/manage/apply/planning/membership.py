@@ -192,7 +192,8 @@ def _narrow_proxy(desired: Proxy | None, earlier: Sequence[Proxy | None], cluste
     if not desired or not all(earlier):
         return None
     machines = tuple(name for name in desired.machines if all(name in version.machines for version in versions))
-    stable = replace(desired, machines=machines)
+    vip = desired.vip if all(version.vip == desired.vip for version in versions) else None
+    stable = replace(desired, machines=machines, vip=vip)
     nodes = {node.name for node in cluster.nodes}
     modes = {(proxy.pooling, proxy.port or nodes.isdisjoint(proxy.machines)) for proxy in (stable, *versions)}
     return stable if stable.machines and len(modes) == 1 else None

@@ -23,7 +23,7 @@ def refuse_new_breaches(applied: Topology, desired: Topology, uncreated: Collect
 
 
 def list_removed_endpoints(applied: Topology, desired: Topology, uncreated: Collection[str]) -> Iterator[str]:
-    """Yield the proxies, their ports and their machines that clients lose."""
+    """Yield the proxies, their VIPs, their ports and their machines that clients lose."""
     staying = map_instances(desired)
     for name, old in map_instances(applied, uncreated).items():
         if not old.proxy or name not in staying:
@@ -31,6 +31,8 @@ def list_removed_endpoints(applied: Topology, desired: Topology, uncreated: Coll
         if not staying[name].proxy:
             yield f"the proxies of {name}"
             continue
+        if old.proxy_vip not in {None, staying[name].proxy_vip}:
+            yield f"the proxies' VIP {old.proxy.vip}"
         ports = zip(list_proxy_ports(applied, old), list_proxy_ports(desired, staying[name]), strict=True)
         yield from (f"port {before} of the proxies" for before, after in ports if before != after)
     yield from (machine.name for machine in applied.services if not desired.has_machine(machine.name))

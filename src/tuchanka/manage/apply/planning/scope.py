@@ -34,8 +34,10 @@ def _find_alternative(change: KeyChange, applied: Topology, desired: Topology) -
     if change.key.startswith("archive.") and is_first_exchanged(applied, desired):
         return ""
     match change.kind:
-        case "in place" | "proxy":
+        case "in place":
             alternative = ""
+        case "proxy":
+            alternative = _check_proxy_vip(change.key, applied, desired)
         case "replicas":
             is_moved = change.key.endswith(".address") and ".settings." not in change.key
             alternative = "give the replica on the new machine a new name" if is_moved else ""
@@ -68,6 +70,14 @@ def _find_alternative(change: KeyChange, applied: Topology, desired: Topology) -
         case "never":
             alternative = "; ".join(filter(None, (find_reason(change.key), change.hint or ANEW)))
     return alternative
+
+
+def _check_proxy_vip(key: str, applied: Topology, desired: Topology) -> str:
+    """Return what to do instead of changing this ``key`` of a proxy; only the VIP can't get another value."""
+    if not key.endswith(".proxy.vip"):
+        return ""
+    has_both = all(map_instances(topology)[key.split(".")[3]].proxy_vip for topology in (applied, desired))
+    return "let the clients list the proxies, remove the VIP with one apply, then add it with a second" * has_both
 
 
 def _check_server_key(key: str, applied: Topology, desired: Topology) -> str:

@@ -133,7 +133,7 @@ def join_reports(cluster: Cluster, looks: dict[str, NodeReport]) -> PacemakerSta
             vip.name,
             str(vip.address),
             instance.name,
-            "primary" if vip == instance.primary_vip else "standby",
+            {instance.primary_vip: "primary", instance.proxy_vip: "proxy"}.get(vip, "standby"),
             tuple(node.name for node in nodes if (vip.resource or f"{vip.name}-vip", node.name) in view.roles),
         )
         for instance in cluster.instances

@@ -12,6 +12,7 @@ from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.deployment.system import ENABLE
 from tuchanka.cluster.health import list_problems
 from tuchanka.cluster.logical_slots import wait_for_node_slots
+from tuchanka.cluster.proxy_drain import drain_proxies
 from tuchanka.machines.base import Node, make_ready
 from tuchanka.machines.unattended import run_to_its_end
 from tuchanka.node.common import files as rejoin
@@ -210,11 +211,15 @@ async def put_in_standby(
     A switchover goes first, because after a stop, the promotion waits for the whole checkpoint and for the archiver.
 
     Raises:
-        SwitchoverRefused: a standby did not catch up, or was not promoted.
+        SwitchoverRefused: a standby did not catch up or was not promoted, or a proxy was not drained.
         DeadlineExceeded: it wasn't so in time.
     """
     if not by.state.node(node).standby:
         await wait_for_node_slots(deployment, cluster, node, note)
+        held = [cluster.instance(vip.instance) for vip in by.state.vips if vip.role == "proxy" and node in vip.nodes]
+        if held:
+            async with drain_proxies(deployment, node, held):
+                await wait_for(deployment, cluster, _find_stopped_proxy_vip, "the move of the proxies' VIP", note)
         for switch in switchover.list_hand_overs(by.state, cluster, node):
             await switchover.make_ready(deployment, cluster, switch, note)
             await switchover.move(deployment, cluster, switch, note)
@@ -247,6 +252,11 @@ async def set_maintenance(
         f"{cluster.name} in maintenance",
         note,
     )
+
+
+def _find_stopped_proxy_vip(state: PacemakerState) -> str:
+    """Say which VIP of proxies is on no node; empty if there is none. Pure."""
+    return next((f"{vip.name} is not started" for vip in state.vips if vip.role == "proxy" and not vip.nodes), "")
 
 
 def left_on(state: PacemakerState, node: str) -> str:

@@ -34,7 +34,7 @@ ADMIT_CLIENTS = """\
 # No fencing follows an orderly stop, so a primary that Pacemaker has left running needs no lease.
 [Service]
 ExecStopPost=-/bin/sh -c '[ "$$EXIT_STATUS" = 0 ] && timeout 5 corosync-quorumtool -s | grep -q "^Quorate: *Yes" && \\
-    for table in {tables}; do nft flush set inet $$table gated; done'
+    for table in {tables}; do nft flush set inet $$table vip_gated; nft flush set inet $$table gated; done'
 """
 AGENT_PARTS = ("pair.pl", "crash_failover.pl")
 PAIR_PATHS = (
@@ -103,5 +103,6 @@ def _render_settings(cluster: Cluster, instance: Instance, node: str, timing: Ti
         failover_slots=instance.failover_slots,
         max_wait_s=(instance.synchronous and instance.synchronous.max_wait_s) or 0,
         lease_ms=derive_lease_ms(timing.token_ms + timing.consensus_ms) if timing.fencing.commit_fence else 0,
+        proxy_vip=str(instance.proxy_vip.address) if instance.proxy_vip else "",
     )
     return write_settings(settings)

@@ -11,6 +11,7 @@ its node.
 
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.node.links.settings import CUT_OFF_ATTRIBUTE
+from tuchanka.node.proxy.names import ProxyNames
 from tuchanka.services.templating import fill
 from tuchanka.stacks.pacemaker.render import fencing
 from tuchanka.stacks.pacemaker.render.helpers import name_agent
@@ -56,6 +57,7 @@ def instance_scripts(topology: Topology, cluster: Cluster, timing: Timing) -> di
             sockets=PG_SOCKETS,
             prefix=find_client_subnet(topology, instance.home).prefixlen,
             cut_off=CUT_OFF_ATTRIBUTE if has_two_networks(cluster) else "",
+            proxy_works=ProxyNames(instance.name).attribute,
             penalty=CUT_OFF_PENALTY,
             agent=name_agent(timing.helpers),
             timing=timing,

@@ -1,0 +1,235 @@
+"""The proxies' VIP on the recommended pair: planned work breaks no transaction, and a fault moves that VIP."""
+
+import json
+import re
+import signal
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+
+import pytest
+
+from tests.patience import HANGS_S
+from tests.real.conftest import Watched
+from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, VIPS, RealLab, wait_for
+from tests.real.pairs import RECOMMENDED, remove_keys, run_with, start_pair
+from tests.real.test_routed import HAS_NEW_ROWS, as_client
+from tuchanka.stacks.pacemaker.render.fencing import name_commit_fence
+from tuchanka.trials.faults.services.proxies import UNITS
+from tuchanka.trials.faults.services.servers import FREEZE, WAKE
+
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
+
+VIP, POOLED, UNPOOLED = VIPS[INSTANCE], 5532, 5632
+PRIMARY_VIP = f'primary_vip = {{ name = "{INSTANCE}", address = "{VIP}" }}\n'
+LISTED = remove_keys(RECOMMENDED, PRIMARY_VIP, reason="as with 'init --pooling transaction'")
+LISTED += f'proxy.machines = {json.dumps(NODES)}\nproxy.pooling = "transaction"\n'
+WITH_VIP = f'{LISTED}proxy.vip = "{VIP}"\n'
+PGBOUNCER, HAPROXY = f"proxy-pgbouncer@{INSTANCE}", f"proxy-haproxy@{INSTANCE}"
+WATCH_ANSWERS = f"""
+has_vip() {{ ip -oneline address show to {VIP} | grep -q .; }}
+while read -t 0.05; [ $? -gt 128 ]; do
+    began=$EPOCHREALTIME
+    ! has_vip || ! timeout 0.2 bash -c ': < /dev/tcp/{VIP}/{POOLED}' 2> /dev/null || ! has_vip || echo $began
+done
+"""
+"""Prints the times at which the node itself accepts a connection at the VIP, until its input ends."""
+PIPES = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+
+
+@pytest.fixture(scope="module")
+def pair(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
+    assert watched
+    with start_pair(WITH_VIP, tmp_path_factory.mktemp("proxy-vip")) as lab:
+        for statement in ("create user app password 'app'", "create database app owner app"):
+            lab.sql(lab.primary, statement)
+        subprocess.run(as_client(lab, "pgbench", "-iq", "-h", VIP, "-p", str(UNPOOLED)), check=True)
+        yield lab
+
+
+@pytest.fixture
+def lab(pair: RealLab) -> Iterator[RealLab]:
+    """A healthy pair whose proxies could both have the VIP; a failed test shows the journals."""
+    if not pair.is_healthy():
+        pair.run("up", seconds=UP_S)
+    wait_for_offers(pair)
+    yield pair
+    for node in (node for node in NODES if pair.leaders(node)):
+        journal = ("journalctl", "--no-pager", "-oshort-precise", "-n120", "--since=-4min", "--grep")
+        sys.stdout.write(pair.execute(node, *journal, "prox|pgbouncer|pooler|lease|fenc|withdr|clos", status=None))
+
+
+def wait_for_offers(lab: RealLab) -> None:
+    query = ("attrd_updater", "--query", "--all", "--name", f"proxy-{INSTANCE}")
+    wait_for(
+        lambda: lab.execute(NODES[0], *query, status=None).count('value="1"') == 2,
+        "both proxies",
+        seconds=60,
+        every=0.5,
+    )
+
+
+def has_vip(lab: RealLab, node: str) -> bool:
+    return bool(lab.leaders(node)) and VIP in lab.execute(node, "ip", "address", "show", "to", VIP, status=None)
+
+
+def find_holder(lab: RealLab) -> tuple[str, str]:
+    """Return the node with the VIP, and the other node."""
+    (holder,) = wait_for(lambda: [node for node in NODES if has_vip(lab, node)], "the VIP", every=0.2)
+    return holder, next(node for node in NODES if node != holder)
+
+
+def ask(lab: RealLab, query: str, port: int = POOLED) -> str:
+    """Ask with the settings that ``uri`` prints, which verify the certificate for the VIP."""
+    authority = lab.folder / "secrets/ca.pem"
+    target = f"host={VIP} port={port} connect_timeout=10 sslmode=verify-full sslrootcert={authority}"
+    psql = as_client(lab, "timeout", "20", "psql", "-XAtq", target, "-c", query)
+    return subprocess.run(psql, stdout=subprocess.PIPE, text=True, check=False).stdout.strip()
+
+
+def wait_for_writes(lab: RealLab) -> None:
+    write = "update pgbench_branches set bbalance = 0 returning 1"
+    wait_for(lambda: ask(lab, write) == "1", "a commit through the VIP", seconds=60, every=0.5)
+
+
+def switch_over(lab: RealLab) -> None:
+    lab.run("switchover", INSTANCE, "--prewarm", "0")
+
+
+@contextmanager
+def run_pgbench(lab: RealLab, *options: str) -> Iterator[None]:
+    """Run clients without retries, none of which may get an error; with ``-C``, none keeps a connection."""
+    bench = ("pgbench", "-nN", "-c4", "-j4", "-R8", "-T36000", "-Mextended", "-h", VIP, "-p", str(POOLED), *options)
+    with (
+        tempfile.TemporaryFile("w+") as output,
+        subprocess.Popen(as_client(lab, *bench), stdout=output, stderr=output) as clients,
+    ):
+        try:
+            wait_for(lambda: ask(lab, HAS_NEW_ROWS) == "t", "the clients")
+            yield
+            clients.send_signal(signal.SIGALRM)  # as at the end of -T
+            status = clients.wait(HANGS_S)
+        finally:
+            clients.kill()
+        output.seek(0)
+        said = output.read()
+    assert not status, said
+    assert "error" not in said, said
+
+
+@contextmanager
+def open_session(lab: RealLab, port: int, statement: str) -> Iterator[subprocess.Popen[str]]:
+    """Give a psql that has run a statement whose answer has one line."""
+    with subprocess.Popen(as_client(lab, "psql", "-XAt", "-h", VIP, "-p", str(port)), **PIPES) as psql:
+        print(statement, file=psql.stdin, flush=True)
+        assert "error" not in psql.stdout.readline()
+        yield psql
+
+
+def test_planned_switchovers_leave_the_vip_and_its_sessions_alone(lab: RealLab) -> None:
+    holder, _ = find_holder(lab)
+    with run_pgbench(lab):
+        for _ in range(2):
+            switch_over(lab)
+            assert find_holder(lab)[0] == holder
+    assert [(vip["role"], vip["nodes"]) for vip in lab.state()["vips"]] == [("proxy", [holder])]
+    lab.run("plan")
+
+
+def test_planned_work_is_refused_for_a_long_transaction(lab: RealLab) -> None:
+    holder, _ = find_holder(lab)
+    with open_session(lab, UNPOOLED, "begin;") as psql:
+        lab.refuse("reboot", holder, code="proxy-not-drained")
+        assert psql.communicate("commit;\n", HANGS_S)[0] == "COMMIT\n"
+    assert has_vip(lab, holder)
+
+
+def test_planned_reboots_break_no_transaction(lab: RealLab) -> None:
+    with run_pgbench(lab, "-C"), open_session(lab, UNPOOLED, "select 1;"), open_session(lab, POOLED, "select 1;"):
+        for node in find_holder(lab):
+            lab.run("reboot", node, seconds=UP_S)
+            assert not has_vip(lab, node)
+    lab.run("status")
+
+
+@pytest.mark.parametrize("unit", [PGBOUNCER, HAPROXY])
+def test_planned_stop_of_a_proxy_moves_the_vip_for_good(lab: RealLab, unit: str) -> None:
+    holder, other = find_holder(lab)
+    with ExitStack() as stack:
+        if unit == PGBOUNCER:
+            stack.enter_context(run_pgbench(lab, "-C"))
+        lab.execute(holder, "systemctl", "stop", unit)
+        wait_for(lambda: has_vip(lab, other), "the VIP's move", seconds=60, every=0.2)
+        wait_for_writes(lab)
+    if unit == HAPROXY:
+        lab.refuse("standby", other, code="proxy-not-drained")
+    lab.execute(holder, "systemctl", "start", unit)
+    wait_for_offers(lab)
+    assert find_holder(lab) == (other, holder)
+
+
+@pytest.mark.parametrize("role", ["standby", "primary"])
+def test_fault_of_the_network_never_leaves_two_nodes_answering(lab: RealLab, role: str) -> None:
+    holder, other = find_holder(lab)
+    if lab.in_role(role) != holder:
+        switch_over(lab)
+    with ExitStack() as stack:
+        commands = (lab.argv_on(node, "bash", "-c", WATCH_ANSWERS) for node in (holder, other))
+        old, new = (stack.enter_context(subprocess.Popen(argv, **PIPES)) for argv in commands)
+        assert float(old.stdout.readline())
+        lab.run("fault", "inject", "cut-from-cluster", holder)
+        wait_for(lambda: has_vip(lab, other) and not has_vip(lab, holder), "the VIP's move", seconds=60, every=0.5)
+        wait_for_writes(lab)
+        on_old, on_new = ([*map(float, watch.communicate("", HANGS_S)[0].split())] for watch in (old, new))
+    assert max(on_old) < min(on_new)
+    fencing = lab.execute(other, "journalctl", "--boot", "--identifier=pacemaker-fenced")
+    assert re.findall(rf"targeting {holder} using (\S+) returned 0", fencing)[-1:] == [name_commit_fence(holder)], (
+        fencing
+    )
+    lab.run("fault", "heal")
+    lab.run("up", seconds=UP_S)
+    assert find_holder(lab) == (other, holder)
+
+
+def test_fault_of_the_power_fails_the_next_query_of_an_idle_client(lab: RealLab) -> None:
+    holder, other = find_holder(lab)
+    with open_session(lab, POOLED, "select 1;") as psql:
+        lab.run("power-off", holder)
+        wait_for_writes(lab)
+        assert "connection to server was lost" in psql.communicate("select 1;\n", HANGS_S)[0]
+    lab.run("up", seconds=UP_S)
+    assert find_holder(lab) == (other, holder)
+
+
+def test_fault_of_the_way_to_the_primary_moves_the_vip(lab: RealLab) -> None:
+    holder, other = find_holder(lab)
+    if lab.primary == holder:
+        switch_over(lab)
+    lab.run("fault", "inject", "cut-replication", holder)
+    wait_for(lambda: has_vip(lab, other), "the VIP's move", seconds=60, every=0.5)
+    wait_for_writes(lab)
+    lab.run("fault", "heal")
+
+
+def test_fault_of_a_hung_proxy_moves_the_vip(lab: RealLab) -> None:
+    holder, other = find_holder(lab)
+    lab.execute(holder, "sh", "-ec", FREEZE.format(UNITS))
+    try:
+        wait_for(lambda: has_vip(lab, other), "the VIP's move", seconds=60, every=0.5)
+        wait_for_writes(lab)
+    finally:
+        lab.execute(holder, "sh", "-ec", WAKE.format(UNITS))
+
+
+def test_planned_apply_removes_and_adds_the_vip(lab: RealLab) -> None:
+    file = lab.folder / "wanted.toml"
+    file.write_text(LISTED)
+    lab.refuse("--topology", str(file), "apply", "--yes", CLUSTER, code="needs-prune")
+    run_with(lab, LISTED, "apply", "--prune", "--yes", CLUSTER)
+    assert not any(has_vip(lab, node) for node in NODES)
+    run_with(lab, WITH_VIP, "apply", "--yes", CLUSTER)
+    assert ask(lab, "select 1") == ask(lab, "select 1", UNPOOLED) == "1"
+    lab.run("plan")
+    lab.run("status")
