@@ -127,6 +127,8 @@ class Servers:
             assert (name, step.user) == (self.limit, "postgres")
             node.auto = int(value)
             return Completed(0, "", "")
+        if "pg_file_settings" in step.stdin:
+            return Completed(0, json.dumps({self.limit: str(node.auto or node.file)}), "")
         if "pg_controldata" in step.what:
             lines = [f"{name} setting:  {value}" for name, value in (others | {self.limit: node.control}).items()]
             return Completed(0, "\n".join(lines).replace("transaction", "xact"), "")
@@ -244,6 +246,20 @@ def test_a_server_without_an_answer_is_not_restarted(tmp_path: Path, answer: fak
     servers = pause_standby(tmp_path)
     servers.lab.provider.script = [("", answer)]
     assert (servers.settle(), servers.restarts) == (False, 0)
+
+
+@pytest.mark.parametrize("stack", ["pacemaker", "patroni"])
+def test_a_standby_that_replays_is_restarted_once_ahead_of_its_primary(tmp_path: Path, stack: str):
+    servers = Servers(tmp_path, "tuchanka2", "max_wal_senders", LOW, is_patroni=stack == "patroni")
+    standby, configuration = servers.nodes["tuchanka2b"], configuration_of(replace(servers.cluster, stack=stack))
+    standby.file = HIGH if servers.is_patroni else LOW
+    with (
+        patch.object(standby_limits, "configuration_of", return_value=configuration),
+        patch.object(configuration, "restart_in_place", servers.restart_in_place),
+    ):
+        limits = {servers.limit: HIGH}
+        asyncio.run(standby_limits.restart_with_limits(servers.lab, servers.instance, "tuchanka2b", limits))
+    assert (standby.running, servers.restarts) == (HIGH, 1)
 
 
 def test_a_rehearsal_refuses_the_standby_that_a_dry_run_has_left_paused(tmp_path: Path):

@@ -6,7 +6,7 @@ from itertools import product
 from pathlib import Path
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from tests.refusals import raises_code
@@ -19,7 +19,13 @@ from tuchanka.manage.apply.planning.membership import narrow_to_stable_part
 from tuchanka.manage.apply.planning.model import Difference, Plan, Unseen
 from tuchanka.manage.apply.planning.server import Line, Server, Setting
 from tuchanka.manage.apply.planning.wanted import render_wanted
-from tuchanka.manage.apply.steps.servers import ConfigureServer, RestartStandby, SwitchOver
+from tuchanka.manage.apply.steps.servers import (
+    ConfigureServer,
+    RaiseLimits,
+    RestartPrimary,
+    RestartStandby,
+    SwitchOver,
+)
 from tuchanka.manage.apply.words import predict_outages
 from tuchanka.node.pair.settings import PairFiles
 from tuchanka.topology.load import default_text, load, parse
@@ -27,6 +33,7 @@ from tuchanka.topology.types import Topology
 
 DEFAULT = load(None)
 NODES = A, B, C, D = DEFAULT.cluster("tuchanka4").instances[0].nodes
+DATA = DEFAULT.cluster("tuchanka4").instances[0].paths.data
 VIP = 'standby_vips = [{ name = "krogan2s1", address = "192.168.89.104" }]'
 
 
@@ -95,14 +102,66 @@ def test_a_standby_below_its_primary_is_refused_whichever_value_is_wanted(primar
         refuse_low_standbys(plan, DEFAULT.cluster("tuchanka4").instances[0])
 
 
-def test_up_and_down_at_once_is_refused():
-    plan = plan_of([*differences(A, 100, 50), *differences(B, 20, 30, "max_wal_senders")])
-    with raises_code(
-        DeploymentError,
-        "no-safe-order",
-        "raise the first setting with one apply, then lower the other setting with a second apply",
-    ):
-        decide_steps(plan, DEFAULT, DEFAULT)
+LIMITS = ("max_connections", "max_wal_senders")
+PAIRS_OF_VALUES = st.tuples(VALUES, VALUES)
+
+
+def plan_limits(files: dict, raised: dict, running: dict, wanted: dict, primary: str) -> Plan:
+    """Each argument maps node → limit → value; ``raised`` has the unquoted lines of postgresql.auto.conf."""
+    found = []
+    for node in NODES:
+        settings = {
+            name: Setting(name, str(value), "integer", "", "postmaster", "configuration file", "1")
+            for name, value in running[node].items()
+        }
+        texts = {"ours": files[node], f"{DATA}/postgresql.auto.conf": raised[node]}
+        lines = tuple(
+            Line(file, name, str(value)) for file, values in texts.items() for name, value in values.items()
+        )
+        if files[node] != wanted:
+            found.append(Difference(node, "file", "ours", "topology", "reload", instance="krogan4"))
+        values = WantedSettings(node, "krogan4", {name: str(wanted[name]) for name in LIMITS}, ({},), "ours")
+        found += compare_settings(values, Server(node == primary, 0, settings, lines, frozenset(raised[node])))
+    return plan_of(found, primary)
+
+
+@example((50, 50), (50, 100), 7, True)
+@example((50, 100), (100, 50), 6, True)
+@given(PAIRS_OF_VALUES, PAIRS_OF_VALUES, st.integers(0, 11), st.booleans())
+def test_two_limits_change_in_any_directions_and_are_resumed_or_reverted_after_any_step(
+    old: tuple[int, int], new: tuple[int, int], killed_after: int, is_reverted: bool
+):
+    was, now = (dict(zip(LIMITS, values, strict=True)) for values in (old, new))
+    files, running = ({node: dict(was) for node in NODES} for _ in range(2))
+    raised, primary = {node: {} for node in NODES}, A
+    for wanted, count in (now, killed_after), (was if is_reverted else now, None):
+        for step in decide_steps(plan_limits(files, raised, running, wanted, primary), DEFAULT, DEFAULT).steps[
+            :count
+        ]:
+            node = step.target
+            if isinstance(step, ConfigureServer):
+                files[node] = dict(wanted)
+                raised[node] = {
+                    name: raised[node][name] for name in raised[node].keys() - {n for _, n in step.resets}
+                }
+            else:
+                raised[node] |= {name: wanted[name] for name in step.limits} if isinstance(step, RaiseLimits) else {}
+                running[node] = files[node] | raised[node]
+                primary = next(other for other in NODES if other != node) if isinstance(step, SwitchOver) else primary
+            for name, standby in product(LIMITS, {*NODES} - {primary}):
+                now_or_after_crash = [(running[n][name], (files[n] | raised[n])[name]) for n in (primary, standby)]
+                assert max(now_or_after_crash[0]) <= min(now_or_after_crash[1])
+    assert all((running[node], files[node], raised[node]) == (wanted, wanted, {}) for node in NODES)
+
+
+def test_raising_one_limit_and_lowering_another_costs_one_restart_of_the_primary():
+    found = [own for n in NODES for own in (*differences(n, 100, 50), *differences(n, 20, 30, "max_wal_senders"))]
+    steps = decide_steps(plan_of(found), DEFAULT, DEFAULT).steps
+    restarts = [(type(step), step.target) for step in steps if not isinstance(step, ConfigureServer)]
+    raises, lowers = ([(kind, node) for node in (B, C, D)] for kind in (RaiseLimits, RestartStandby))
+    assert restarts == [*raises, (RestartPrimary, A), *lowers]
+    assert steps[0].describe(DEFAULT) == "tuchanka4b: restart the standby of krogan4 with a higher max_wal_senders"
+    assert steps[-2].resets == ((f"{DATA}/postgresql.auto.conf", "max_wal_senders"),)
 
 
 def test_what_first_aid_raised_goes_unless_the_primary_keeps_more():

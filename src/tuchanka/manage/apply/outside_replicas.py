@@ -43,6 +43,12 @@ def derive_settings(topology: Topology, instance: Instance, node: str) -> dict[s
     return rendered | {name: value for name, value in added.items() if value is not None}
 
 
+def derive_limits(topology: Topology, instance: Instance, node: str) -> dict[str, int]:
+    """Return the limits, such as max_connections, that the topology gives the instance on a node. Pure."""
+    settings = DEFAULTS | derive_settings(topology, instance, node)
+    return {name: int(amount(settings[name], "", whole=True)) for name in sorted(AT_LEAST)}
+
+
 async def find_replicas(
     deployment: Deployment, instance: Instance, nodes: Iterable[str], *, joining: Mapping[str, str] | None = None
 ) -> list[str]:

@@ -5,8 +5,9 @@ A cluster's change has three parts: the files and servers of its ``nodes``, the 
 
 A standby can't replay the WAL of a primary that has a higher value of a parameter in ``AT_LEAST``. These are raised
 on the standbys first, and lowered on the primary first. Lowering restarts the primary in place, since a promoted
-standby would still have the old value. A node gets its files only in its turn, so no crash starts it with a new value
-too early.
+standby would still have the old value. If one is raised and another lowered, the standbys restart twice: before the
+primary with both higher values, and after it. A node gets its files only in its turn, so no crash starts it with a
+new value too early.
 
 Source: PostgreSQL, "Hot Standby", Administrator's Overview.
 """
@@ -21,7 +22,7 @@ from tuchanka.manage.apply.ordering.files import Files, plan_write
 from tuchanka.manage.apply.ordering.refusals import refuse_unknown_timeouts
 from tuchanka.manage.apply.planning.membership import Reshape, find_member_changes, list_cluster_versions
 from tuchanka.manage.apply.planning.model import Difference
-from tuchanka.manage.apply.planning.server import AT_LEAST
+from tuchanka.manage.apply.planning.server import AT_LEAST, SYSTEM
 from tuchanka.manage.apply.steps import members
 from tuchanka.manage.apply.steps.base import Step
 from tuchanka.manage.apply.steps.configuration import (
@@ -34,6 +35,7 @@ from tuchanka.manage.apply.steps.configuration import (
 from tuchanka.manage.apply.steps.machines import RetireMachine
 from tuchanka.manage.apply.steps.servers import (
     ConfigureServer,
+    RaiseLimits,
     RestartPrimary,
     RestartServer,
     RestartStandby,
@@ -148,16 +150,19 @@ def _plan_instance(change: TopologyChange, cluster: Cluster, instance: Instance)
     # Reloads are safe in any order, and the primary may be on a node that is being removed.
     primary = change.plan.primaries.get(instance.name, instance.nodes[0])
     standbys = [node for node in instance.nodes if node != primary]
-    is_primary_first = _must_primary_go_first(instance, differences, primary)
+    is_primary_first = _must_primary_go_first(differences, primary, standbys)
+    raised = {node: _list_early_limits(differences, primary, node) for node in standbys if is_primary_first}
     yield from _plan_shared_keys(cluster, differences)
+    yield from (RaiseLimits(node, instance.name, limits) for node, limits in raised.items() if limits)
     for node in [primary, *standbys] if is_primary_first else [*standbys, primary]:
         on_node = [
             difference for difference in differences if difference.where == node and difference.kind != "shared"
         ]
         if on_node:
             paths = tuple(difference.subject for difference in on_node if difference.kind == "file")
-            resets = tuple((file, difference.subject) for difference in on_node for file in difference.overrides)
-            yield ConfigureServer(node, instance.name, paths, resets)
+            resets = [(file, difference.subject) for difference in on_node for file in difference.overrides]
+            resets += ((f"{instance.paths.data}/{SYSTEM}", limit) for limit in raised.get(node, ()))
+            yield ConfigureServer(node, instance.name, paths, tuple(dict.fromkeys(resets)))
         if not _needs_restart(on_node):
             continue
         if node != primary:
@@ -173,18 +178,31 @@ def _needs_restart(differences: Iterable[Difference]) -> bool:
     return any(difference.consequence == "restart" for difference in differences)
 
 
-def _must_primary_go_first(instance: Instance, differences: Sequence[Difference], primary: str) -> bool:
-    """Say whether the primary must be changed before the standbys; refuse a change that needs both orders."""
-    limits = [difference for difference in differences if difference.subject in AT_LEAST]
-    lowered = [limit.subject for limit in limits if limit.where == primary and limit.direction < 0]
-    raised = [limit.subject for limit in limits if limit.where != primary and limit.direction > 0]
-    if lowered and raised:
-        what = (
-            f"{raised[0]} must be raised on the standbys first, but {lowered[0]} must be lowered on the primary first"
-        )
-        hint = "raise the first setting with one apply, then lower the other setting with a second apply"
-        raise DeploymentError(what, where=instance.name, hint=hint, code="no-safe-order")
-    return bool(lowered)
+def _must_primary_go_first(differences: Sequence[Difference], primary: str, standbys: Iterable[str]) -> bool:
+    """Say whether the primary must be changed before the standbys, since it has a higher limit than they will get.
+
+    After an interrupted change, that value may be only in its files, with which it would start after a crash.
+    """
+    if _needs_restart(difference for difference in differences if difference.where == primary):
+        return bool(_list_changed_limits(differences, primary, direction=-1))
+    return any(_list_changed_limits(differences, node, direction=-1) for node in standbys)
+
+
+def _list_early_limits(differences: Sequence[Difference], primary: str, standby: str) -> tuple[str, ...]:
+    """Return the limits that a standby must raise before its primary restarts.
+
+    A limit that rises only on the primary counts, too, unless the standby has it in postgresql.auto.conf: after an
+    interrupted change, the standby may run with the higher value, but have the lower value in its file.
+    """
+    kept = {setting.subject for setting in differences if (setting.where, setting.origin) == (standby, "first aid")}
+    of_primary = {*_list_changed_limits(differences, primary, direction=1)} - kept
+    return tuple(sorted({*of_primary, *_list_changed_limits(differences, standby, direction=1)}))
+
+
+def _list_changed_limits(differences: Iterable[Difference], node: str, *, direction: int) -> tuple[str, ...]:
+    """Return the limits, such as max_connections, that go up (``direction`` 1) or down (-1) on a node's server."""
+    changing = (difference for difference in differences if difference.direction == direction)
+    return tuple(limit.subject for limit in changing if limit.where == node and limit.subject in AT_LEAST)
 
 
 def plan_service_sql(change: TopologyChange, cluster: str, *, since: Topology) -> Iterator[Step]:

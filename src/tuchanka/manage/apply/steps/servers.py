@@ -14,12 +14,15 @@ from tuchanka.cluster.deployment.progress import Note, Silent
 from tuchanka.cluster.promotability import find_promotion_obstacles
 from tuchanka.cluster.proxies import pause_clients
 from tuchanka.manage.apply.acting.files import reset_and_reload, write_files
+from tuchanka.manage.apply.acting.standby_limits import restart_with_limits
+from tuchanka.manage.apply.outside_replicas import derive_limits
 from tuchanka.manage.apply.planning.model import Difference, Plan
 from tuchanka.manage.apply.planning.observe import observe_machine
 from tuchanka.manage.apply.planning.plan import compare_machine
+from tuchanka.manage.apply.planning.server import AT_LEAST
 from tuchanka.manage.apply.planning.trial import try_configuration
 from tuchanka.manage.apply.planning.wanted import render_wanted
-from tuchanka.manage.apply.steps.base import Context, CopyStep, Downtime, FileStep
+from tuchanka.manage.apply.steps.base import Context, CopyStep, Downtime, FileStep, select_steps
 from tuchanka.manage.apply.transition import READY_S, SEE_STATUS
 from tuchanka.manage.operations.switchover import switch_over
 from tuchanka.node.postgres.controldata import lsn
@@ -91,6 +94,10 @@ class RestartServer(CopyStep):
     async def restart(self, deployment: Deployment, cluster: Cluster, instance: Instance) -> None:
         """Stop the server, and have it start with its new settings."""
 
+    async def verify_settings(self, context: Context, instance: Instance) -> None:
+        """Wait until the restarted server runs with all the settings that this ``apply`` changes."""
+        await _wait_for_settings(context, self, instance, is_restarted=True)
+
     @override
     async def take(self, context: Context) -> None:
         """Restart the server once that is safe, and wait for its new settings and for a healthy cluster."""
@@ -100,7 +107,7 @@ class RestartServer(CopyStep):
         with context.progress.step(self.progress_name, self.machine) as note:
             await _wait_until_restart_is_safe(stable, cluster, instance, primary, self.machine, note)
             await self.restart(stable, cluster, instance)
-            await _wait_for_settings(context, self, instance, is_restarted=True)
+            await self.verify_settings(context, instance)
             await stack_of(cluster).wait_healthy(stable, cluster, note)
 
 
@@ -113,6 +120,34 @@ class RestartStandby(RestartServer):
     async def restart(self, deployment: Deployment, cluster: Cluster, instance: Instance) -> None:
         """Restart the standby's PostgreSQL server in place, without changing its role."""
         await configuration_of(cluster).restart_in_place(deployment, cluster, instance, self.machine)
+
+
+@dataclass(frozen=True)
+class RaiseLimits(RestartServer):
+    """Restarts a standby with the topology's higher ``limits``; it keeps those that the primary has to lower."""
+
+    limits: tuple[str, ...]
+
+    @override
+    def summarize(self, topology: Topology) -> str:
+        return f"restart the standby of {self.instance} with a higher {', '.join(self.limits)}"
+
+    @override
+    async def take(self, context: Context) -> None:
+        """Write a checkpoint, so that the standby starts quickly, and restart it once that is safe."""
+        instance = context.deployment.topology.cluster_of(self.machine).instance(self.instance)
+        await _checkpoint(context.deployment, instance, context.plan.primaries[self.instance], self.machine)
+        await super().take(context)
+
+    @override
+    async def restart(self, deployment: Deployment, cluster: Cluster, instance: Instance) -> None:
+        """Restart the standby with the step's limits, and wait until it has them. Its other settings stay."""
+        wanted = derive_limits(deployment.topology, instance, self.machine)
+        await restart_with_limits(deployment, instance, self.machine, {name: wanted[name] for name in self.limits})
+
+    @override
+    async def verify_settings(self, context: Context, instance: Instance) -> None:
+        """Do nothing: ``restart`` has verified the limits, and the other settings change after the primary's."""
 
 
 class RestartPrimary(RestartServer):
@@ -225,6 +260,10 @@ async def _wait_for_settings(context: Context, step: CopyStep, instance: Instanc
     topology, machine = context.deployment.topology, context.deployment.machine(step.machine)
     wanted, why = render_wanted(step.machine, topology, (), {}), ""
     subjects = {(difference.instance, difference.subject) for difference in _list_differences(context, step)}
+    raising = {(other.machine, other.instance) for other in select_steps(context.work.steps, RaiseLimits)}
+    if not is_restarted and (step.machine, step.instance) in raising:
+        # Patroni has read the new limits before that restart, but has then written the higher values into its file.
+        subjects -= {(step.instance, limit) for limit in AT_LEAST}
 
     async def has_settings() -> bool:
         nonlocal why
