@@ -192,8 +192,7 @@ def rotate_without_replica(bed: Bed) -> None:
     assert "reports has the old keys" in rotated.stderr, rotated.stderr
     bed.run(*BED, "on", "reports")
     edit(bed, "port = 5432\n", "port = 5432\nsettings.max_connections = 80\n")
-    (restart,) = re.findall("still owed: .*higher max_connections: run '(.*?)' there", run_elsewhere(bed, *APPLY))
-    bed.on("reports", restart)
+    run_elsewhere(bed, *APPLY)
     wait_for_answer(bed, "reports", "show max_connections", "80")
     assert [query(bed, name, "show max_connections") for name in COPIES] == ["80"] * 3
 

@@ -21,6 +21,7 @@ NAMES = {
     **{name: EFFECTS[name] for name in ("await unit", "stop unit", "restore")},
     "stop": "systemctl stop",
     "start": "systemctl start",
+    "drain": "kill -TERM",
     "show": "set application_name",
 }
 
@@ -42,6 +43,7 @@ def make_actor(*replies: dict) -> actor.Actor:
         (State.COPYING, ["await unit"]),
         (State.RELEASING, ["stop unit"]),
         (State.REBUILDING, ["stop", "restore", "start"]),
+        (State.RECONFIGURING, ["drain", "stop", "start"]),
     ],
 )
 def test_each_state_has_its_action(state: State, effects: list[str]):

@@ -12,9 +12,8 @@ from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.health import list_problems
 from tuchanka.cluster.replicas.keepers import find_silence, read_mark, read_reports
 from tuchanka.manage.procedure.owed import OWED, note_owed
-from tuchanka.node.postgres.controldata import least_settings
 from tuchanka.node.replica import files
-from tuchanka.node.replica.server import ReplicaSeen, is_outdated, observe_server, read_control_file
+from tuchanka.node.replica.server import is_outdated, observe_server, read_control_file
 from tuchanka.services.replicas import describe_copy
 from tuchanka.topology.types import Cluster
 
@@ -64,31 +63,18 @@ async def _verify_replica(deployment: Deployment, cluster: Cluster, name: str) -
         return [f"the replica {name} lacks a copy of the present version: run 'tuchanka apply'"]
 
     async def has_settled() -> bool:
-        reports, wrong, need_restart = await read_reports(deployment, name), list[str](), list[str]()
+        reports, wrong = await read_reports(deployment, name), list[str]()
         for report in reports:
             copy = describe_copy(topology, cluster.instance(report.instance), name)
             server, is_following = await observe_server(machine, copy), report.state == "following"
             if not (is_following and (server.streams or settings.delay_s)):
                 why = "it does not stream" if is_following else report.reason
                 wrong.append(f"{copy.name} on {name} does not follow ({why}): run 'tuchanka restore {name}'")
-            elif is_outdated(server, control := await read_control_file(machine, copy)):
+            elif is_outdated(server, await read_control_file(machine, copy), settings.limits):
                 wrong.append(f"{copy.name} on {name} has not restarted with its settings: run 'tuchanka replicas'")
-            elif higher := _list_higher_limits(server, control, settings):
-                restart = f"run 'systemctl restart {files.SERVER.format(copy.name)}' there"
-                need_restart.append(f"{copy.name} on {name} keeps its higher {', '.join(higher)}: {restart}")
-        lines[:] = [*wrong, *need_restart]
+        lines[:] = wrong
         return not wrong or any(report.state in {"waiting", "rescued"} for report in reports)
 
     with suppress(DeadlineExceeded):  # the lines say why
         await wait_until(has_settled, deadline_s=FOLLOW_S, interval_s=2, what=f"the replica {name}")
     return lines
-
-
-def _list_higher_limits(seen: ReplicaSeen, control: str, settings: files.ReplicaSettings) -> list[str]:
-    """Return the limits, such as max_connections, that a running replica has higher than it now needs.
-
-    ``seen`` is its running state, and ``control`` its pg_controldata output, with the primary's values. A replica
-    does not restart by itself to lower them.
-    """
-    least = least_settings(control).items()
-    return [key for key, value in least if seen.limits.get(key, 0) > max(value, settings.limits.get(key, 0))]

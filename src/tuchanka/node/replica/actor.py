@@ -38,6 +38,8 @@ class Actor:
             case State.COPYING:
                 await wait_for_work(machine, kept.paths, self._note)
             case State.STARTING | State.RECONFIGURING | State.SWITCHING:
+                if state is State.RECONFIGURING:
+                    await server.drain_server(machine, kept)
                 await server.stop_server(machine, kept)
                 await server.start_server(machine, kept)
             case State.RESTORING:

@@ -91,7 +91,7 @@ class Observer:
         if not server_state.in_recovery or facts.rescue or facts.is_detaching or facts.request == "force":
             return facts
         control = await server.read_control_file(machine, instance)
-        if server.is_outdated(server_state, control):
+        if server.is_outdated(server_state, control, self.settings.limits):
             return replace(facts, is_outdated=True)
         if facts.delay_s:
             data, (_, lineage) = parse_controldata(control), await read_sound_backups(machine, instance.name)

@@ -1,6 +1,7 @@
 """Starts, stops and observes the server of a replica, on its machine or by SSH."""
 
 import json
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 
@@ -24,6 +25,23 @@ select json_build_object(
  'limits', (select json_object_agg(name, setting::int) from pg_settings where name ~ '^max_' and vartype = 'integer'),
  'needs_restart', exists (select from pg_settings where pending_restart and source <> 'command line'))
 """  # noqa: S608 - constants
+DRAIN_S = 60
+# A smart shutdown refuses new logins, and waits for the sessions. It goes on if the caller is killed.
+# Each commit releases the snapshot, which would be in conflict with the replay, and renews pg_stat_activity.
+DRAIN = """
+set client_connection_check_interval = 0;
+do $drain$ begin
+ copy (select where false) to program 'read -r pid < postmaster.pid; kill -TERM $pid
+  (timeout {seconds} tail -s 0.2 --pid=$pid -f /dev/null || kill -INT $pid) < /dev/null > /dev/null 2>&1 &';
+ loop
+  commit;
+  perform case when state = 'idle' then pg_terminate_backend(pid) end from pg_stat_activity
+   where backend_type = 'client backend' and pid <> pg_backend_pid();
+  exit when not found;
+  perform pg_sleep(0.05);
+ end loop;
+end $drain$;
+"""
 RUNNING, STOPPED = frozenset({"active", "activating", "deactivating", "reloading"}), frozenset({"inactive", "failed"})
 
 
@@ -65,15 +83,40 @@ async def read_control_file(machine: Runner, kept: KeptInstance) -> str:
     return (await machine.run(argv, user="postgres")).stdout
 
 
-def is_outdated(seen: ReplicaSeen, control: str) -> bool:
-    """Say whether the server needs a restart: for a new setting, or because the primary has raised a limit."""
-    needed = least_settings(control)
-    return seen.needs_restart or any(value > seen.limits.get(name, value) for name, value in needed.items())
+def list_outdated_limits(seen: ReplicaSeen, of_primary: Mapping[str, int], own: Mapping[str, int]) -> list[str]:
+    """Return the limits that a restart would change: each becomes the primary's, or a higher ``own`` value."""
+    wanted = {name: max(value, own.get(name, 0)) for name, value in of_primary.items()}
+    return [name for name, value in wanted.items() if seen.limits.get(name, value) != value]
+
+
+def is_outdated(seen: ReplicaSeen, control: str, own: Mapping[str, int]) -> bool:
+    """Say whether the server needs a restart: for a new setting, or because the primary has changed a limit.
+
+    ``control`` is the output of pg_controldata, and ``own`` are the replica's least values of the limits.
+    """
+    return seen.needs_restart or bool(list_outdated_limits(seen, least_settings(control), own))
 
 
 async def start_server(machine: Runner, kept: KeptInstance, unit: str = files.SERVER) -> None:
     """Start the server without waiting for its recovery."""
     await machine.run(["systemctl", "start", unit.format(kept.name)])
+
+
+async def drain_server(machine: Runner, kept: KeptInstance, seconds: int = DRAIN_S) -> None:
+    """Begin a shutdown: refuse new logins, and end each session after its transaction, or after ``seconds``.
+
+    A server that gives no answer has no clients to spare. Call ``stop_server`` afterwards in either case.
+    """
+    paths, statements = kept.paths, DRAIN.format(seconds=seconds)
+    await psql(
+        machine,
+        kept.port,
+        statements,
+        programs=paths.programs,
+        sockets=paths.sockets,
+        timeout=2 * DRAIN_S,
+        check=False,
+    )
 
 
 async def stop_server(machine: Runner, kept: KeptInstance) -> None:

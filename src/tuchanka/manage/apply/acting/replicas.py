@@ -4,6 +4,7 @@ from collections.abc import Iterable
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.files import File
+from tuchanka.base.waiting import wait_until
 from tuchanka.cluster.contract.stack import find_primary_node, machine_files
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Note, Progress
@@ -13,18 +14,21 @@ from tuchanka.cluster.replicas.marks import FORGET
 from tuchanka.machines.base import Node, make_ready
 from tuchanka.manage.apply.acting.files import write_files
 from tuchanka.manage.apply.acting.machines import sync_disks
+from tuchanka.manage.apply.planning.model import ReplicaRestart
 from tuchanka.manage.apply.planning.replicas import COMPLETE, find_differing
 from tuchanka.manage.install import machines, pipeline
 from tuchanka.manage.install.firewall import has_firewall, list_openings, open_ports
 from tuchanka.manage.install.supplies import supply_joining_node
+from tuchanka.node.postgres.controldata import lsn
+from tuchanka.node.postgres.long_work import Meter
 from tuchanka.node.postgres.recover import is_standby
 from tuchanka.node.postgres.replicator import trust_file
 from tuchanka.node.replica import files
-from tuchanka.node.replica.server import stop_server
+from tuchanka.node.replica.server import drain_server, is_outdated, observe_server, read_control_file, stop_server
 from tuchanka.postgres.config import APPLY_NONLOCAL_BIND
 from tuchanka.postgres.replica_files import make_replica_settings
 from tuchanka.services import observer
-from tuchanka.services.replicas import view_as_node
+from tuchanka.services.replicas import describe_copy, view_as_node
 
 
 async def update_replicas(deployment: Lab | Servers, names: Iterable[str], progress: Progress) -> None:
@@ -94,10 +98,50 @@ async def _install_dependencies(deployment: Lab | Servers, machine: Node, note: 
 
 
 async def _stop_changed_servers(machine: Node, old: files.ReplicaSettings, new: files.ReplicaSettings) -> None:
-    """Stop the servers whose command line changes, and those of removed instances; the data stays."""
+    """Drain and stop the servers whose delay changes, and those of removed instances; the data stays.
+
+    A keeper that would restart its server with other limits is stopped, until it has the new settings.
+    """
     staying = {(instance.name, instance.postgresql, instance.port) for instance in new.instances}
-    has_new_options = (old.delay_s, old.limits) != (new.delay_s, new.limits)
     for instance in old.instances:
-        if has_new_options or (instance.name, instance.postgresql, instance.port) not in staying:
+        must_stop = old.delay_s != new.delay_s or (instance.name, instance.postgresql, instance.port) not in staying
+        if must_stop or old.limits != new.limits:
             await machine.run(["systemctl", "stop", files.KEEPER.format(instance.name)])
+        if must_stop:
+            await drain_server(machine, instance)
             await stop_server(machine, instance)
+
+
+async def wait_for_restart(deployment: Lab | Servers, restart: ReplicaRestart, progress: Progress) -> None:
+    """Wait until a replica's keeper has restarted its server with the topology's settings.
+
+    The wait lasts as long as the server makes progress, since a new limit has to arrive with the primary's WAL.
+
+    Raises:
+        DeploymentError: the keeper waits for an administrator.
+    """
+    topology, machine = deployment.topology, deployment.machine(restart.replica)
+    instance = topology.find_replica(restart.replica)[0].instance(restart.instance)
+    copy, own = describe_copy(topology, instance, machine.name), make_replica_settings(topology, machine.name).limits
+    meter, replayed = Meter(machine, servers=[instance.paths.data]), 0
+
+    async def has_restarted() -> bool:
+        nonlocal replayed
+        await keepers.wait_for_keeper(machine, instance, note)
+        await meter.measure()
+        seen = await observe_server(machine, copy)
+        replayed = max(replayed, lsn(seen.replayed))
+        if not (seen.in_recovery and restart.limits.items() <= seen.limits.items()):
+            return False
+        return not is_outdated(seen, await read_control_file(machine, copy), own)
+
+    with progress.step("restart", machine.name) as note:
+        await machine.run(["systemctl", "start", files.KEEPER.format(instance.name)])
+        await wait_until(
+            has_restarted,
+            deadline_s=keepers.QUIET_S,
+            interval_s=1,
+            what=f"the restart of {instance.name} on {machine.name}",
+            remaining=lambda: {**meter.remaining, "replay": -replayed},
+            hint="the replica goes on trying; run 'tuchanka replicas' for its state",
+        )

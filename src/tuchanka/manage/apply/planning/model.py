@@ -109,6 +109,19 @@ class Unseen:
 
 
 @dataclass(frozen=True, slots=True)
+class ReplicaRestart:
+    """The restart of an ``instance`` on a ``replica``, for the parameters in ``settings`` where those are known.
+
+    ``limits`` are its new values of those limits, such as max_connections, that change on the primary.
+    """
+
+    replica: str
+    instance: str
+    settings: tuple[str, ...]
+    limits: Mapping[str, int]
+
+
+@dataclass(frozen=True, slots=True)
 class Plan:
     """All differences between a topology and a deployment. ``keys`` are the lines of ``topology.differ``.
 
@@ -125,6 +138,7 @@ class Plan:
     ``silent_replicas`` are left alone, too. The bare machines with ``former_owners`` are taken over.
     ``new_defaults`` are the changed keys that the topology's file omits.
     ``lockouts`` are the connected clients that the new rules would refuse.
+    ``replica_restarts`` are a part of the work of the ``replicas``.
     """
 
     keys: tuple[str, ...] = ()
@@ -151,6 +165,7 @@ class Plan:
     former_owners: tuple[FormerOwner, ...] = ()
     new_defaults: tuple[NewDefault, ...] = ()
     lockouts: tuple[Problem, ...] = ()
+    replica_restarts: tuple[ReplicaRestart, ...] = ()
 
     @property
     def empty(self) -> bool:

@@ -15,7 +15,8 @@ from tuchanka.cluster.deployment.system import NOT_KEPT
 from tuchanka.cluster.replicas.keepers import find_silence, read_mark
 from tuchanka.machines.base import Node
 from tuchanka.manage.apply.planning.bare import inspect_bare_server
-from tuchanka.manage.apply.planning.model import TAKE_OVER, Plan
+from tuchanka.manage.apply.planning.model import TAKE_OVER, Difference, Plan, ReplicaRestart, is_taken
+from tuchanka.manage.apply.planning.replica_restarts import describe_restart, predict_restarts
 from tuchanka.manage.install.machines import all_secrets
 from tuchanka.node.replica import files
 from tuchanka.topology.types import Topology
@@ -33,6 +34,7 @@ class ReplicaSurvey:
     obstacles: tuple[Problem, ...] = ()
     warnings: tuple[Problem, ...] = ()
     has_drift: bool = False
+    restarts: tuple[ReplicaRestart, ...] = ()
 
 
 async def find_differing(machine: Node, wanted: Mapping[str, File]) -> list[str]:
@@ -50,11 +52,18 @@ async def _find_edited(machine: Node, paths: Collection[str]) -> list[str]:
 
 
 async def _survey_replica(
-    deployment: Lab | Servers, applied: Topology, name: str, silence: str, *, take_over: bool
+    deployment: Lab | Servers,
+    applied: Topology,
+    name: str,
+    silence: str,
+    taken: Collection[Difference],
+    *,
+    take_over: bool,
 ) -> ReplicaSurvey:
     """Return the work that the replica ``name`` needs to match the topology, or what stands against that.
 
     ``silence`` says why it is unreachable, and is empty if it answers. ``take_over`` overwrites manual changes.
+    ``taken`` are the differences that ``apply`` corrects on the nodes.
     """
     machine, install = deployment.machine(name), "install the replica, and copy the data"
     if isinstance(deployment, Lab) and "install" not in deployment.stages(name):
@@ -72,10 +81,11 @@ async def _survey_replica(
             what = f"this replica is left as it is, because of manual changes to {', '.join(edited)}"
             return ReplicaSurvey(name, warnings=(Problem(name, what, TAKE_OVER, "warning"),), has_drift=True)
         names = ", ".join(path.rpartition("/")[2] for path in paths) if len(paths) < 5 else f"{len(paths)} files"
-        return ReplicaSurvey(name, f"write {names} on the replica, and reload its servers")
-    return ReplicaSurvey(
-        name, "" if await read_mark(machine, COMPLETE) else "complete the last change of the replica"
-    )
+        work = [f"write {names} on the replica, and reload its servers"]
+    else:
+        work = [] if await read_mark(machine, COMPLETE) else ["complete the last change of the replica"]
+    restarts = await predict_restarts(machine, deployment.topology, paths, taken)
+    return ReplicaSurvey(name, "; ".join((*work, *map(describe_restart, restarts))), restarts=tuple(restarts))
 
 
 def _list_replicas(topology: Topology, plan: Plan) -> list[str]:
@@ -103,6 +113,7 @@ async def add_replicas(
     ``take_over`` does not permit to overwrite.
     """
     names = _list_replicas(topology, plan)
+    taken = [difference for difference in plan.differences if is_taken(difference, take_over=take_over)]
     surveys = await together(
         *(
             _survey_replica(
@@ -110,6 +121,7 @@ async def add_replicas(
                 deployment.topology,
                 name,
                 silences.get(name, ""),
+                taken,
                 take_over=take_over,
             )
             for name in names
@@ -118,6 +130,7 @@ async def add_replicas(
     return replace(
         plan,
         replicas={replica.name: replica.work for replica in surveys if not replica.warnings},
+        replica_restarts=tuple(restart for replica in surveys for restart in replica.restarts),
         edited_replicas=tuple(replica.name for replica in surveys if replica.has_drift),
         silent_replicas={name: silences[name] for name in names if silences.get(name)},
         obstacles=(*plan.obstacles, *(obstacle for replica in surveys for obstacle in replica.obstacles)),

@@ -10,7 +10,7 @@ from tuchanka.cluster.deployment.folder import STAGES
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.acting import machines
 from tuchanka.manage.apply.acting.rebuild import align_nodes, install_node
-from tuchanka.manage.apply.acting.replicas import update_replicas
+from tuchanka.manage.apply.acting.replicas import update_replicas, wait_for_restart
 from tuchanka.manage.apply.planning.membership import Copy
 from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.single_server.credentials import copy_from_primaries
@@ -151,8 +151,11 @@ class UpdateReplica(MachineStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Install or update the replica's machine, and wait for any new copy of the data."""
+        """Install or update the replica's machine, and wait for any new copy of the data, and for its restarts."""
         await update_replicas(context.deployment, [self.machine], context.progress)
+        for restart in context.plan.replica_restarts:
+            if restart.replica == self.machine:
+                await wait_for_restart(context.deployment, restart, context.progress)
 
 
 def list_replica_steps(plan: Plan) -> tuple[UpdateReplica, ...]:
