@@ -69,11 +69,10 @@ def test_a_cut_from_the_clients_leaves_the_routed_packets_alone():
     assert 'iifname "vb-pg1" ip daddr 192.168.72.12 drop' in rules
 
 
-def test_apply_adds_and_removes_a_vip_but_does_not_change_its_address():
+def test_apply_adds_and_removes_a_vip_and_changes_its_address():
     without, with_vip = parse(ONE_SUBNET, "t"), parse(ONE_SUBNET + VIP, "t")
     assert find_refused_keys(without, with_vip) == find_refused_keys(with_vip, without) == []
-    (refusal,) = find_refused_keys(with_vip, parse(ONE_SUBNET + VIP.replace("101", "102"), "t"))
-    assert "remove the VIP with one apply" in refusal[1]
+    assert find_refused_keys(with_vip, parse(ONE_SUBNET + VIP.replace("101", "102"), "t")) == []
 
 
 def test_a_list_of_hosts_has_the_timeouts_that_it_needs():

@@ -14,6 +14,8 @@ ROLE_PREFIX = "tuchanka_"
 PG_SOCKETS = PATHS.sockets
 HELPERS_RUN = "/run/tuchanka"
 """What the helpers on a node tell each other, until it reboots."""
+FOLLOWING = "/run/tuchanka-{}.primary.conf"
+"""The file in which follow_primary.pl names an instance's primary."""
 START_AGREED = f"{HELPERS_RUN}/start-agreed"
 """Newer than corosync where the copies were compared before the start (``scores.pl``)."""
 FETCH = "/usr/lib/tuchanka/pgbackrest-fetch"

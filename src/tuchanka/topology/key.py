@@ -10,11 +10,11 @@ ChangeKind: TypeAlias = Literal[
     "services",  # an optional service is added or reconfigured
     "machine",  # the witness or a machine for services is replaced, or on servers gets another address
     "repository",  # the archive is copied to another repository host, or to another directory there
-    "VIP",  # the primary's is added or removed, under the same conditions as the next kind
+    "VIP",  # the primary's is added, removed or readdressed, under the same conditions as the next kind
     "network",  # the client network is added or removed, by itself
     "proxy",  # added, removed or reconfigured, together with its packages, secrets and units
     "replicas",  # added, removed or reconfigured; a replica that does not answer is updated later
-    "standby VIPs",  # added or removed, unless a certificate or a service names the VIPs
+    "standby VIPs",  # added, removed or readdressed, unless a certificate or a service names the VIPs
     "directory",  # only to another spelling of the same path
     "on servers",  # in place on servers, never in a lab
     "fence agent",  # in place, unless a cluster has fencing devices

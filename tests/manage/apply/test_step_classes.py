@@ -33,6 +33,7 @@ CLASSES = [
     if kind not in {credentials.Renewal, credentials.Rotation}
 ]
 SAMPLES = {str: "c", int: 1, bool: True, Replacement: Replacement("c", "c", ("n1",), ("n2",), is_decided=False)}
+SAMPLES[Step] = machines.RetireMachine("c")
 """A value for each type of field; any other field is an empty tuple."""
 
 

@@ -186,8 +186,9 @@ def test_a_change_by_hand_stays_and_is_never_put_in_force_on_the_way():
     [
         ('domain = "tuchanka"', 'domain = "example"', "domain: apply can't change this key; .*create a new cluster"),
         ("postgresql = 17", "postgresql = 18", "tuchanka upgrade"),
-        ("192.168.89.103", "192.168.89.113", "primary_vip.address: apply can't"),
-        ("192.168.89.104", "192.168.89.114", "remove the VIP with one apply"),
+        ("192.168.89.103", "192.168.89.113", "krogan2 at 192.168.89.103; pass --prune"),
+        ("192.168.89.104", "192.168.89.114", "krogan2s1 at 192.168.89.104; pass --prune"),
+        ('name = "krogan2s1"', 'name = "reports"', "remove the VIP with one apply"),
         (VIP, "", "--prune"),
     ],
 )

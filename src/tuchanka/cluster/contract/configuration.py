@@ -36,6 +36,7 @@ class ChangeImpact:
     ``of_voters``: it says who votes, so it changes only while nodes or the witness come or go.
     ``guard`` is shell code that runs before the file is replaced by a newer version's, in the same script; its
     ``$1`` is the node. It keeps the stack from using the file until that script ends.
+    ``lists_vips``: it names the VIPs, but starts none, so it can have the old and new addresses during a change.
     Of a key: ``of_pairs`` says that it needs the files that only the nodes of a synchronous pair have.
     """
 
@@ -50,6 +51,7 @@ class ChangeImpact:
     of_voters: bool = False
     guard: str = ""
     of_pairs: bool = False
+    lists_vips: bool = False
 
 
 @dataclass(frozen=True, slots=True)

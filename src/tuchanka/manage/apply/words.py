@@ -161,9 +161,10 @@ def _describe_outage(
         causes = {cause for step in steps if (cause := step.predict_downtime(plan, cluster))}
     else:
         causes = {*_guess_downtime(plan, differences, cluster)}
-    if Downtime.PRIMARY_RESTART in causes:
-        return PRIMARY_RESTARTS
     outages = [pause for step in steps for pause in step.list_pauses(cluster)]
+    if Downtime.PRIMARY_RESTART in causes:
+        switchover = " and for a switchover" if steps and len(causes) > 1 else ""
+        return ", and ".join((*outages, PRIMARY_RESTARTS + switchover))
     if causes:
         seconds, twice = configuration_of(cluster).switchover_s(topology, cluster), ", twice" * (len(causes) > 1)
         outages.append(f"write downtime for a switchover (about {seconds} s without load){twice}")

@@ -5,7 +5,7 @@ import re
 import shlex
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from types import MappingProxyType
 
@@ -72,7 +72,7 @@ WITHOUT_MONITORS = f"if systemctl is-active --quiet pacemaker; then\n{IN_MAINTEN
 )
 """A monitor that read one half of the agent before an update and the other half after it could fail."""
 OF_HELPERS = (
-    *(helpers.SETTINGS, helpers.FOLDER, helpers.WATCH, helpers.POSTGRES_WATCH, helpers.RULES, helpers.INSTANCE_UNIT),
+    *(helpers.FOLDER, helpers.WATCH, helpers.POSTGRES_WATCH, helpers.RULES, helpers.INSTANCE_UNIT),
     *(f"{helpers.UNITS}/{name}" for name in (*helpers.SERVICES, "pacemaker.service.d/")),
 )
 RELOAD_HELPERS = ChangeImpact("service", activation=helpers.IN_FORCE, guard=WITHOUT_MONITORS)
@@ -101,6 +101,7 @@ USAGES = {
     **dict.fromkeys(PAIR_PATHS, ChangeImpact("service", activation=RESTART_KEEPERS)),
     **dict.fromkeys((*WITHDRAWAL_PATHS, *GUARD_PATHS), ChangeImpact("nothing", activation="systemctl daemon-reload")),
     **dict.fromkeys(OF_HELPERS, RELOAD_HELPERS),
+    helpers.SETTINGS: replace(RELOAD_HELPERS, lists_vips=True),
     NONLOCAL_BIND: ChangeImpact("nothing", activation=APPLY_NONLOCAL_BIND),
     node_state.SETTINGS: ChangeImpact("nothing", activation=""),
 }
@@ -368,6 +369,8 @@ def is_foreseen(action: str, resource: str, cluster: Cluster, keys: Collection[s
     """Say whether crm_simulate's ``action`` on a ``resource`` is expected when these CIB ``keys`` change. Pure."""
     if f"resource {resource}" in keys:  # it is added or removed
         return True
+    if f"resource {resource} parameter ip" in keys:
+        return action in {"Restart", "Move"}
     banned = {ban[1] for ban in map(BAN.fullmatch, keys) if ban}
     if resource in banned or f"resource {resource}-clone meta clone-max" in keys:
         return action in {"Start", "Stop"}

@@ -13,13 +13,15 @@ Source: PostgreSQL, "Hot Standby", Administrator's Overview.
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.configuration import PARTS, Part, configuration_of
+from tuchanka.manage.apply.ordering.addresses import Parts, add_removals, order_new_addresses
 from tuchanka.manage.apply.ordering.change import TopologyChange
 from tuchanka.manage.apply.ordering.files import Files, plan_write
 from tuchanka.manage.apply.ordering.refusals import refuse_unknown_timeouts
+from tuchanka.manage.apply.planning.addresses import list_address_changes
 from tuchanka.manage.apply.planning.membership import Reshape, find_member_changes, list_cluster_versions
 from tuchanka.manage.apply.planning.model import Difference
 from tuchanka.manage.apply.planning.server import AT_LEAST, SYSTEM
@@ -63,16 +65,20 @@ def plan_existing_clusters(change: TopologyChange, files: Files) -> Iterator[Ste
             "quorum": [*_plan_stack_reload(cluster, files)],
             "shared": [] if _needs_longer_lease(change, cluster) else [*_plan_stack_keys(change, cluster)],
         }
-        if cluster in change.running_clusters and (reshape := find_member_changes(cluster, change.earlier)):
+        is_running = cluster in change.running_clusters
+        addresses = tuple(list_address_changes(cluster, change.desired, change.earlier) if is_running else ())
+        if any(address.new for address in addresses):
+            yield from order_new_addresses(change, cluster, addresses, parts, files)
+        elif is_running and (reshape := find_member_changes(cluster, change.earlier)):
             # A pair's keys leave the CIB before the nodes lose the pair's files, and return after these files.
             of_pairs = [*_plan_stack_keys(change, cluster, of_pairs=True)]
             parts["shared"] = [*_plan_stack_keys(change, cluster, of_pairs=False)] if of_pairs else parts["shared"]
             yield from () if cluster.fencing.commit_fence else of_pairs
-            yield from _order_member_changes(cluster, reshape, parts)
+            yield from _order_member_changes(cluster, reshape, add_removals(change, cluster, addresses, parts))
             yield from of_pairs if cluster.fencing.commit_fence else ()
         else:
             for part in order_parts(change, cluster):
-                yield from parts[part]
+                yield from add_removals(change, cluster, addresses, parts)[part]
 
 
 def order_parts(change: TopologyChange, cluster: Cluster) -> Sequence[Part]:
@@ -95,7 +101,7 @@ def order_parts(change: TopologyChange, cluster: Cluster) -> Sequence[Part]:
     return order
 
 
-def _order_member_changes(cluster: Cluster, reshape: Reshape, parts: Mapping[Part, list[Step]]) -> Iterator[Step]:
+def _order_member_changes(cluster: Cluster, reshape: Reshape, parts: Parts) -> Iterator[Step]:
     """Yield a cluster's steps in a safe order, with those that add or remove the members in ``reshape``.
 
     ``parts`` has the other steps: for each node (``nodes``), the joint reload (``quorum``), and the CIB or DCS

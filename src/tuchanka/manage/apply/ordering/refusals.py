@@ -67,11 +67,13 @@ def _refuse_lockouts(plan: Plan) -> None:
 
 def _list_removed_endpoints(applied: Topology, desired: Topology, new_clusters: Collection[str]) -> Iterator[str]:
     """Yield the names of the VIPs, proxies and replicas that clients lose."""
-    yield from sorted(vip.name for _, vip in collect_standby_vips(applied) - collect_standby_vips(desired))
+    yield from sorted(
+        f"{vip.name} at {vip.address}" for _, vip in collect_standby_vips(applied) - collect_standby_vips(desired)
+    )
     staying = map_instances(desired, but=new_clusters)
     for name, old in map_instances(applied).items():
-        if name in staying and old.has_vip and not staying[name].has_vip:
-            yield old.primary_vip.name
+        if name in staying and old.has_vip and old.primary_vip != staying[name].primary_vip:
+            yield f"{old.primary_vip.name} at {old.primary_vip.address}"
     yield from proxies.list_removed_endpoints(applied, desired, new_clusters)
     yield from (replica.name for replica in applied.replicas if not desired.is_replica(replica.name))
 

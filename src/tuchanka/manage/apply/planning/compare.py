@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from difflib import unified_diff
 
 from tuchanka.base.files import File, printable
+from tuchanka.base.instance_paths import FOLLOWING
 from tuchanka.cluster.contract.configuration import ChangeImpact
 from tuchanka.cluster.deployment.record import digest
 from tuchanka.cluster.deployment.revision import REVISION
@@ -138,7 +139,8 @@ def _find_origin(wanted: Wanted, observed: Observed, path: str) -> Origin:
     if path in wanted.secrets:
         return _find_secret_origin(wanted, observed, path)
     file, actual = wanted.files.get(path), observed.files.get(path)
-    if any(_is_same_file(files.get(path), actual) for files in wanted.earlier):
+    known = (*wanted.earlier, *(files for files in wanted.interim if path in files))
+    if any(_is_same_file(files.get(path), actual) for files in known):
         return "topology"
     is_first = any(path not in files for files in wanted.earlier) and not wanted.usages[path].instance
     if file and is_first and observed.record and path not in observed.record:
@@ -195,7 +197,7 @@ def compare_settings(wanted: WantedSettings, server: Server) -> Iterator[Differe
     """
     has_slot_sync = any(line.file.startswith(SLOT_OVERRIDES) for line in server.lines)
     ignored = {*wanted.ignored, *(SLOT_PARAMETERS if has_slot_sync else ())}
-    of_daemons = TIMEOUT_OVERRIDES, PairFiles(wanted.instance).names
+    of_daemons = TIMEOUT_OVERRIDES, PairFiles(wanted.instance).names, FOLLOWING.format(wanted.instance)
     ignored |= {line.name for line in server.lines if line.file.startswith(of_daemons)}
     # A daemon may have emptied its file since the server's last reload.
     ignored |= {name for name, setting in server.settings.items() if setting.file.startswith(of_daemons)}

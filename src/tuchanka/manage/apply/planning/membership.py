@@ -207,11 +207,12 @@ def _narrow_cluster(cluster: Cluster, others: Sequence[Cluster], but: Collection
 
     def narrow(instance: Instance) -> Instance:
         versions = [other.instance(instance.name) for other in others]
+        keeps_vip = all(old.primary_vip == instance.primary_vip for old in versions)
         keeps_mode = all(old.synchronous == instance.synchronous for old in versions)
         return replace(
             instance,
             nodes=tuple(node for node in instance.nodes if node in but or all(node in old.nodes for old in versions)),
-            primary_vip=instance.primary_vip if all(version.has_vip for version in versions) else NO_VIP,
+            primary_vip=instance.primary_vip if keeps_vip else NO_VIP,
             proxy=_narrow_proxy(instance.proxy, [version.proxy for version in versions], cluster),
             standby_vips=tuple(
                 vip for vip in instance.standby_vips if all(vip in old.standby_vips for old in versions)

@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterator
 
 from tuchanka.machines.systems.debian_image import added_packages
+from tuchanka.manage.apply.planning.addresses import TWO_APPLIES, check_successors
 from tuchanka.manage.apply.planning.archive_removal import is_first_exchanged
 from tuchanka.manage.apply.planning.membership import changes_timeouts, map_instances
 from tuchanka.services import registry
@@ -142,9 +143,10 @@ def _check_standby_vips(applied: Topology, desired: Topology) -> str:
         return f"certificates and services refer to the VIPs, so {ANEW}"
     old_vips, new_vips = collect_standby_vips(applied), collect_standby_vips(desired)
     removed, added = old_vips - new_vips, new_vips - old_vips
-    if any(old.name == vip.name or old.address == vip.address for _, old in removed for _, vip in added):
-        return "remove the VIP with one apply, then add it with a second"
-    return ""
+    of_others = ((old, vip) for giver, old in removed for taker, vip in added if giver != taker)
+    if any(old.name == vip.name or old.address == vip.address for old, vip in of_others):
+        return TWO_APPLIES
+    return check_successors(applied, desired)
 
 
 def _check_primary_vip(name: str, applied: Topology, desired: Topology) -> str:
@@ -153,7 +155,7 @@ def _check_primary_vip(name: str, applied: Topology, desired: Topology) -> str:
     if _list_services(desired) & {*KNOW_THE_NODES, "accounts"}:
         return f"certificates and services refer to the VIPs, so {ANEW}"
     if old.has_vip and new.has_vip:
-        return "remove the VIP with one apply, then add it with a second"
+        return check_successors(applied, desired)
     if changes_timeouts(applied, desired) or old.nodes != new.nodes:
         return "change the VIP with a separate apply"
     return ""

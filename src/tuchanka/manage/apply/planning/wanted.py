@@ -10,6 +10,7 @@ from tuchanka.cluster.contract.configuration import ChangeImpact, configuration_
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.system import CHRONY, NOT_KEPT, SECOND_LINK
 from tuchanka.machines.systems.server_files import NOTE_DRIVER, is_server_file
+from tuchanka.manage.apply.planning.addresses import list_interim_topologies
 from tuchanka.manage.install.needs import instances_on
 from tuchanka.migrations.servers.old_files import name_ports
 from tuchanka.node.archive.paths import KEPT as ARCHIVE_SCHEDULE
@@ -37,6 +38,7 @@ class Wanted:
 
     Servers aren't asked for the parameters that match ``hidden``: what they answer is logged. The secrets that are
     ``given`` may come from the user's files. ``former_secrets`` are the same secrets in an earlier version's format.
+    ``interim`` are the files for a VIP's old and new address, which an unfinished change may have left.
     """
 
     machine: str
@@ -47,6 +49,7 @@ class Wanted:
     hidden: str = f"passphrase_command$|[.].*({SECRET_NAME})"
     given: Collection[str] = ()
     former_secrets: Mapping[str, File] = field(default_factory=dict)
+    interim: tuple[Mapping[str, File], ...] = ()
 
     def is_asked(self, path: str) -> bool:
         """Say whether the desired topology renders the file differently from any earlier topology."""
@@ -64,7 +67,8 @@ def render_wanted(
     usages = {path: find_impact(topology, machine, path) for path in paths}
     ports = {instance.port for instance in instances_on(topology, machine)}
     former = {path: name_ports(secrets[path], ports) for path in secrets.keys() & {PGPASS, SPARE_PGPASS}}
-    return Wanted(machine, files, secrets, before, usages, former_secrets=former)
+    interim = tuple(_files(other, machine) for other in list_interim_topologies(having))
+    return Wanted(machine, files, secrets, before, usages, former_secrets=former, interim=interim)
 
 
 def _files(topology: Topology, machine: str) -> dict[str, File]:

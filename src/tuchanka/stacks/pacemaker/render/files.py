@@ -6,6 +6,7 @@ from dataclasses import replace
 from functools import partial
 
 from tuchanka.base.files import File
+from tuchanka.base.instance_paths import FOLLOWING
 from tuchanka.base.sections import limited, side_by_side
 from tuchanka.base.system_paths import locate_environment
 from tuchanka.cluster.deployment.late_address import LATE_ADDRESS, wait_for_address
@@ -38,7 +39,6 @@ from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES
 from tuchanka.stacks.pacemaker.observe.nodes import report_script, report_sections
 from tuchanka.stacks.pacemaker.render.fencing import fencing_files
 from tuchanka.stacks.pacemaker.render.helpers import (
-    FOLLOWING,
     STANDBYS,
     UNITS,
     is_told_primary,

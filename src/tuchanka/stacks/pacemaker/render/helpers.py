@@ -24,8 +24,6 @@ PARTS = (
     "failover_quorum.pl",
 )
 """The files beside the agent, which it loads."""
-FOLLOWING = "/run/tuchanka-{}.primary.conf"
-"""The file in which follow_primary.pl names an instance's primary."""
 STANDBYS = "/run/tuchanka-{}.standbys.conf"
 """The file in which failover_quorum.pl lists the standbys that may confirm an instance's commits."""
 CAUGHT_UP = f"{FOLDER}/caught-up"

@@ -1,0 +1,150 @@
+"""The steps that give a VIP another address, or remove it. ``ordering/addresses.py`` has their order."""
+
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+from typing import override
+
+from tuchanka.base.waiting import together
+from tuchanka.cluster.contract.blueprint import with_topology
+from tuchanka.machines.base import Node
+from tuchanka.manage.apply.acting import addresses
+from tuchanka.manage.apply.acting.addresses import DRAIN_S, SWITCH_S
+from tuchanka.manage.apply.planning.addresses import AddressChange, with_all_addresses
+from tuchanka.manage.apply.planning.model import Plan
+from tuchanka.manage.apply.steps.base import ClusterStep, Context, Downtime, Step
+from tuchanka.manage.install import renewal
+from tuchanka.manage.install.renewal import Renewable
+from tuchanka.topology.instance import Instance
+from tuchanka.topology.types import Cluster, Topology
+
+
+def _widen_context(context: Context) -> Context:
+    """Return the context in which files and certificates are made for both the old and the new addresses."""
+    transition = context.transition
+    topology = with_all_addresses(context.deployment.topology, transition.topologies)
+    return replace(context, transition=replace(transition, deployment=with_topology(context.deployment, topology)))
+
+
+class CertifyAllAddresses(ClusterStep):
+    """Renews the machines' certificates, so that clients can verify a VIP's old address and its new address."""
+
+    summary = "renew the certificates for the old and the new addresses"
+    reads_user_files = True
+
+    @override
+    async def take(self, context: Context) -> None:
+        """Generate and install certificates that name both addresses. The end of ``apply`` drops the old address."""
+        deployment = _widen_context(context).deployment
+        renewal.renew(deployment, Renewable.CERTIFICATES)
+        await renewal.complete(deployment, context.transition.stable.topology.cluster(self.cluster), context.progress)
+
+
+@dataclass(frozen=True)
+class WithAllAddresses(Step):
+    """Takes another ``step`` with files that suit both the old and the new addresses."""
+
+    step: Step
+
+    @property
+    @override
+    def target(self) -> str:
+        return self.step.target
+
+    @override
+    def summarize(self, topology: Topology) -> str:
+        return f"{self.step.summarize(topology)}, for the old and the new addresses"
+
+    @override
+    def predict_downtime(self, plan: Plan, cluster: Cluster) -> Downtime | None:
+        return self.step.predict_downtime(plan, cluster)
+
+    @override
+    async def take(self, context: Context) -> None:
+        """Take the other step with a topology whose servers accept each address, and whose standbys follow none."""
+        await self.step.take(_widen_context(context))
+
+
+@dataclass(frozen=True)
+class AddressStep(ClusterStep):
+    """A step for the addresses that a cluster's clients lose."""
+
+    changes: tuple[AddressChange, ...]
+
+    @property
+    def old_addresses(self) -> str:
+        """The addresses that are given up, for the step's line in the plan."""
+        return ", ".join(str(change.old) for change in self.changes)
+
+    def find_servers(self, context: Context, change: AddressChange) -> tuple[Instance, list[Node]]:
+        """Return the instance of an address, and those of its nodes that stay throughout the change."""
+        instance = context.transition.stable.topology.cluster(self.cluster).instance(change.instance)
+        return instance, [*map(context.deployment.machine, instance.nodes)]
+
+    async def serve_new_addresses(self, context: Context, seconds: float) -> None:
+        """Serve each new address for ``seconds`` on the node that now has the old address."""
+        for change in self.changes:
+            if change.new:
+                nodes = self.find_servers(context, change)[1]
+                await addresses.serve_interim_address(nodes, change.old, change.new, seconds)
+
+    async def refuse_connections(self, context: Context, changes: Iterable[AddressChange]) -> None:
+        """Have the cluster's nodes reset new connections to the old addresses of these changes, and to no others."""
+        cluster = context.transition.stable.topology.cluster(self.cluster)
+        ports = {change.old: cluster.instance(change.instance).port for change in changes}
+        await addresses.refuse_connections(context.deployment.nodes(cluster), ports)
+
+
+class ServeNewAddresses(AddressStep):
+    """Serves each new address beside its old address, until the stack has the new address."""
+
+    @override
+    def summarize(self, topology: Topology) -> str:
+        return "serve " + ", ".join(f"{change.new} beside {change.old}" for change in self.changes if change.new)
+
+    @override
+    async def take(self, context: Context) -> None:
+        """Put each new address on the node of the old address, for as long as the following steps can take."""
+        with context.progress.step("new VIP", self.cluster):
+            await self.refuse_connections(context, ())  # an interrupted change may have refused the new addresses
+            await self.serve_new_addresses(context, DRAIN_S + SWITCH_S)
+
+
+class DrainOldAddresses(AddressStep):
+    """Disconnects the clients of the old addresses, while the nodes can still tell them."""
+
+    summary = "refuse new connections to {step.old_addresses}, and end the sessions there after their transactions"
+
+    @override
+    def list_pauses(self, cluster: Cluster) -> Iterable[str]:
+        """Say for each old address what its clients notice."""
+        for change in self.changes:
+            remedy = f"until they connect to {change.new}" if change.new else "until they use another endpoint"
+            yield f"clients of {change.old} are cut off {remedy} (open transactions get {DRAIN_S} s)"
+
+    @override
+    async def take(self, context: Context) -> None:
+        """Refuse new connections to the old addresses, and end the sessions there after their transactions."""
+        with context.progress.step("drain", self.cluster):
+            await self.refuse_connections(context, self.changes)
+            servers = ((change.old, *self.find_servers(context, change)) for change in self.changes)
+            await together(
+                *(addresses.drain_address(node, instance, old) for old, instance, nodes in servers for node in nodes)
+            )
+            await self.serve_new_addresses(context, SWITCH_S)  # the VIP may have moved meanwhile
+
+
+class ReleaseOldAddresses(AddressStep):
+    """Removes what is left of the old addresses, once the stack has been changed."""
+
+    summary = "release {step.old_addresses}"
+
+    @override
+    async def take(self, context: Context) -> None:
+        """Wait until the stack serves the new addresses, and remove the old addresses from all nodes."""
+        with context.progress.step("old VIP", self.cluster):
+            for change in self.changes:
+                instance, nodes = self.find_servers(context, change)
+                if change.new:
+                    await addresses.end_interim_address(nodes, change.new)
+                await addresses.release_address(nodes, instance, change.old)
+            await self.refuse_connections(context, ())
