@@ -141,7 +141,8 @@ def recover_to_earlier_time(bed: Bed) -> None:
     wait_for_report(bed, FAR, "recovered to an earlier time")
     assert "abandoned" in query(bed, FAR, NOTES)
     bed.tuchanka("restore", FAR, "--force")
-    assert "rewind" in bed.on(FAR, "journalctl -t restore -n 1")  # and no new copy, although the primary is idle
+    last_step = bed.on(FAR, "journalctl -t restore | grep -v 'the pages have passed' | tail -n 1")
+    assert "rewind" in last_step  # and no new copy, although the primary is idle
     write_note(bed, wait_for_health(bed)[0], "sixth")
 
 
