@@ -214,7 +214,7 @@ def test_a_rolling_update_names_each_hand_made_slot_before_it_changes_anything(s
     nodes = {node: Mock(run=AsyncMock(return_value=Completed(0, "", ""))) for node in INSTANCE.nodes}
     nodes[INSTANCE.home].run = run_query
     cluster = replace(CLUSTER, instances=(replace(INSTANCE, postgresql=version, failover_slots=version == 17),))
-    rolling = partial(update.update_cluster, Mock(machine=nodes.get), cluster, INSTANCE.nodes)
+    rolling = partial(update.update_cluster, Mock(machine=nodes.get), cluster, dict.fromkeys(INSTANCE.nodes, ()))
     with patch.object(update, "carry_out") as carry_out, patch.object(update, "describe_update"):
         with pytest.raises(NotConfirmed, match=r"lose the logical slot my_prod_db_1 .* my_prod_db_2"):
             run_with_consent(Call(frontend=Frontend()), rolling)

@@ -154,7 +154,7 @@ def test_planned_work_restarts_patroni_on_a_former_primary_only_with_consent(mon
         monkeypatch.setattr(module, "stack_of", lambda _: stack)
     monkeypatch.setattr(losses, "find_discarded", AsyncMock(return_value=DiscardedWal("krogan2", "7", 1, "0/50", 16)))
     monkeypatch.setattr(losses, "psql", AsyncMock(return_value=Completed(0, "[]", "")))
-    work, nodes = (update.reboot_node, NODE) if command == "reboot" else (update.update_cluster, [NODE])
+    work, nodes = (update.reboot_node, NODE) if command == "reboot" else (update.update_cluster, {NODE: ()})
     with pytest.raises(LossNotConfirmed, match=NAMED):
         clock.run(work(make_lab(), CLUSTER, nodes, Silent()))
     stack.plan_absence.return_value.leave.assert_not_called()

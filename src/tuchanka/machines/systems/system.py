@@ -13,9 +13,10 @@ from tuchanka.topology.types import Topology
 UNITS = "/etc/systemd/system"
 PAF_PACKAGE = "resource-agents-paf"
 PAF = "/usr/lib/ocf/resource.d/heartbeat/pgsqlms"
+OF_SERVERS = ("postgresql", "pgbackrest")
 OF_CLUSTERS = (
     *("corosync", "pacemaker", "pcs", "sbd", "resource-agents", "patroni", "etcd", "vip-manager"),
-    *("postgresql", "pgbackrest"),
+    *OF_SERVERS,
     *("libpacemaker", "libcib", "libcrm", "liblrmd", "libpe-rules", "libpe-status", "libstonithd"),
     *("libcorosync", "libcfg", "libcmap", "libcpg", "libquorum", "libvotequorum", "libknet", "libnozzle"),
 )
@@ -116,6 +117,11 @@ class Change:
     package: str
     old: str
     new: str
+
+    @property
+    def is_of_stack(self) -> bool:
+        """Whether the package belongs to the cluster software, which must not run during its upgrade."""
+        return self.package.startswith(OF_CLUSTERS) and not self.package.startswith(OF_SERVERS)
 
 
 class Upgrades(Protocol):

@@ -1,15 +1,16 @@
 """A rolling update of packages: node by node, the one with the most primaries last, each primary by a switchover.
 
-A node is in standby and without the cluster stack while its packages change. The journal names that node, so that it
-comes first after an interruption.
+A node is in standby and without the cluster stack while its packages change, unless that would move the proxies' VIP
+needlessly. The journal names that node, so that it comes first after an interruption.
 """
 
 import math
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
 from tuchanka.base.waiting import apart, together
+from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.operate import Absence
 from tuchanka.cluster.contract.stack import observe_for_decision, stack_of
 from tuchanka.cluster.deployment.model import Deployment
@@ -31,6 +32,8 @@ from tuchanka.manage.operations.reboot import (
     refuse_without_spare_vote,
     wait_for_clusters,
 )
+from tuchanka.manage.operations.switchover import switch_over
+from tuchanka.manage.operations.up import wait_healthy
 from tuchanka.manage.procedure.owed import note_owed
 from tuchanka.manage.procedure.tasks import Act, Procedure, Task, carry_out
 from tuchanka.node.replica.server import stop_server
@@ -44,6 +47,17 @@ def order_nodes(state: ClusterState, begun: str | None = None) -> tuple[str, ...
     """Return the nodes in the order of their updates: the ``begun`` node, then by their number of primaries."""
     primaries = [instance.primary for instance in state.instances]
     return tuple(sorted((node.name for node in state.nodes), key=lambda name: (name != begun, primaries.count(name))))
+
+
+def list_staying_nodes(state: ClusterState, cluster: Cluster, planned: Mapping[str, Sequence[Change]]) -> list[str]:
+    """Return the nodes that stay in the cluster during their ``planned`` changes, so that no client is closed. Pure.
+
+    Each has a VIP of proxies, and keeps its cluster software. An automatic failback would return a primary too early.
+    """
+    if any(instance.failback == "automatic" for instance in cluster.instances):
+        return []
+    holders = {node for vip in state.vips if vip.role == "proxy" for node in vip.nodes}
+    return [name for name in planned if name in holders and not any(change.is_of_stack for change in planned[name])]
 
 
 async def plan_update(
@@ -69,7 +83,8 @@ class UpdateRequest:
     """The ``nodes`` and the ``others``, which are replicas or the witness, in the order of their updates.
 
     Unless it ``fetches``, each node goes through the update with the packages that it has. With ``reboot`` each
-    machine is rebooted; a lab's is also where a package asks for that.
+    machine is rebooted; a lab's is also where a package asks for that. The ``staying`` nodes only restart their
+    servers.
     """
 
     cluster: Cluster
@@ -78,12 +93,13 @@ class UpdateRequest:
     fetches: bool = True
     measure: bool = True
     reboot: bool = False
+    staying: Collection[str] = ()
 
 
 async def update_cluster(
     deployment: Deployment,
     cluster: Cluster,
-    planned: Collection[str] | None,
+    planned: Mapping[str, Sequence[Change]] | None,
     progress: Progress,
     *,
     others: Collection[str] = (),
@@ -92,9 +108,9 @@ async def update_cluster(
 ) -> dict[str, Gap]:
     """Update a cluster's packages node by node, and return instance → its worst outage, if ``measure`` is set.
 
-    ``planned`` are the nodes in order; None takes all nodes through the update without fetching packages. ``others``
-    are replicas or the witness, which follow. ``reboot`` reboots each machine. A cluster that a killed run has left
-    unhealthy is updated to the end without a measurement.
+    ``planned`` is the result of ``plan_update``; None takes all nodes through the update without fetching packages.
+    ``others`` are replicas or the witness, which follow. ``reboot`` reboots each machine. A cluster that a killed run
+    has left unhealthy is updated to the end without a measurement.
 
     Raises ``SwitchoverRefused`` if no standby can take over from a node, and ``CommandFailed`` if an installation
     fails; that node stays in standby mode, and the next run continues there.
@@ -108,7 +124,10 @@ async def update_cluster(
     def keep_worst(measured: dict[str, Gap]) -> None:
         gaps.update({name: max(gap, gaps.get(name, gap), key=rank_gap) for name, gap in measured.items()})
 
-    request = UpdateRequest(cluster, [*names], [*others], planned is not None, measure, reboot)
+    staying = []
+    if planned and not reboot and any(instance.proxy_vip for instance in cluster.instances):
+        staying = list_staying_nodes(await observe_for_decision(deployment, cluster), cluster, planned)
+    request = UpdateRequest(cluster, [*names], [*others], planned is not None, measure, reboot, staying)
     await carry_out(deployment, describe_update(deployment, request, progress, keep_worst), progress)
     return gaps
 
@@ -145,8 +164,12 @@ def describe_update(
         if request.fetches:
             tasks.append(Task(f"fetch {name}", partial(prepare, name), is_preparation=True, is_measured=is_measured))
         check = partial(stack_of(cluster).plan_absence, deployment, cluster, name)
-        act = partial(_update_node, deployment, cluster, name, leave, progress, fetch=request.fetches, reboot=reboot)
         tasks.append(Task(f"check {name}", check, is_preparation=True, is_measured=is_measured))
+        if name in request.staying:
+            act = partial(_update_staying_node, deployment, cluster, name, progress)
+            tasks.append(Task(f"update {name}", act, is_measured=is_measured))
+            continue
+        act = partial(_update_node, deployment, cluster, name, leave, progress, fetch=request.fetches, reboot=reboot)
         tasks.append(Task(f"update {name}", act, (f"{name} in standby mode",), is_measured=is_measured))
     tasks += (Task(f"update {name}", partial(update_other, name)) for name in request.others)
     has_witness = not all(map(deployment.topology.is_replica, request.others))
@@ -209,6 +232,30 @@ async def _update_node(
     _record_node(deployment, cluster, None)
     if fetch:
         _upgrades(deployment, name).clean_up()
+
+
+async def _update_staying_node(deployment: Deployment, cluster: Cluster, name: str, progress: Progress) -> None:
+    """Upgrade a node's packages while it has only standbys, and restart those. The node's proxies serve on."""
+    _record_node(deployment, cluster, name)
+    await _move_primaries_away(deployment, cluster, name, progress)
+    with progress.step("install", name):
+        await system_of(deployment.topology).installer.upgrade(deployment.machine(name))
+    await _move_primaries_away(deployment, cluster, name, progress)  # in case of a failover meanwhile
+    for instance in (instance for instance in cluster.instances if name in instance.nodes):
+        with progress.step("restart", name):
+            await configuration_of(cluster).restart_in_place(deployment, cluster, instance, name)
+        await wait_healthy(deployment, cluster, progress)
+    _record_node(deployment, cluster, None)
+    _upgrades(deployment, name).clean_up()
+
+
+async def _move_primaries_away(deployment: Deployment, cluster: Cluster, name: str, progress: Progress) -> None:
+    """Switch each primary on the node ``name`` over to its best standby, or raise ``SwitchoverRefused``."""
+    state = await observe_for_decision(deployment, cluster)
+    for instance in cluster.instances:
+        if state.instance(instance.name).primary == name:
+            await switch_over(deployment, cluster, instance, progress, measure=False)
+            await wait_healthy(deployment, cluster, progress)
 
 
 async def _install(deployment: Deployment, machine: Node, progress: Progress, *, reboot: bool) -> None:

@@ -61,7 +61,8 @@ async def update_nodes(servers: Servers, name: str, progress: Progress) -> StepO
     """Update and reboot each node of a cluster, even if its packages are up to date."""
     cluster = servers.topology.cluster(name)
     planned = await update.plan_update(servers, cluster, progress)
-    nodes = update.order_nodes(await observe_for_decision(servers, cluster))
+    names = update.order_nodes(await observe_for_decision(servers, cluster))
+    nodes = {name: planned.get(name, ()) for name in names}
     gaps = await update.update_cluster(servers, cluster, nodes, progress, reboot=True)
     packages = {change.package for changes in planned.values() for change in changes}
     return StepOutcome(f"{len(packages)} upgraded; rebooted", _expect_gaps(cluster, gaps))
