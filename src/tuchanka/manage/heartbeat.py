@@ -15,7 +15,7 @@ from tuchanka.base.errors import HostError
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.measure.events.history import from_json
 from tuchanka.measure.events.kinds import Event
-from tuchanka.measure.heartbeat.config import Config, InstanceConfig, Probe, Reader
+from tuchanka.measure.heartbeat.config import Config, InstanceConfig, Probe, ProxyVip, Reader
 from tuchanka.postgres.proxy_access import find_own_endpoint
 from tuchanka.services.heartbeat import PASSWORD
 from tuchanka.topology.instance import Instance
@@ -136,9 +136,11 @@ def configure(
                 readers=tuple(Reader(vip.name, str(vip.address)) for vip in instance.standby_vips),
                 probes=tuple(Probe(name, str(find_client_address(cluster.node(name)))) for name in instance.nodes),
                 vip=instance.primary_vip.name if endpoint.kind == "vip" else "",
+                proxy_vip=ProxyVip(vip.name, str(vip.address)) if vip else None,
             )
             for cluster, instance in instances
             for endpoint in [find_own_endpoint(deployment.topology, instance)]
+            for vip in [instance.proxy_vip]
         ),
     )
 

@@ -13,12 +13,12 @@ import pytest
 from tests.patience import HANGS_S
 from tuchanka.measure.events.history import read_history
 from tuchanka.measure.events.kinds import Event, VipAnnounced, VipHolders
-from tuchanka.measure.heartbeat.config import Config, InstanceConfig, Probe, Reader
+from tuchanka.measure.heartbeat.config import Config, InstanceConfig, Probe, ProxyVip, Reader
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces are root's")]
 LAB = f"vips-{os.getpid()}"
 NODES = {"tuchanka2a": "192.0.2.11", "tuchanka2b": "192.0.2.12"}
-VIP, READING = "192.0.2.103", "192.0.2.104"
+VIP, READING, PROXIES = "192.0.2.103", "192.0.2.104", "192.0.2.105"
 
 
 def ip(*words: str) -> None:
@@ -60,6 +60,7 @@ def record(namespace: str, *, enter: bool = True) -> list[Event]:
         readers=(Reader("krogan2s1", READING),),
         probes=tuple(Probe(name, address) for name, address in NODES.items()),
         vip="krogan2",
+        proxy_vip=ProxyVip("krogan2-proxy", PROXIES),
     )
     command = [sys.executable, "-W", "error", "-m", "tuchanka.measure.heartbeat"]
     inside = ["ip", "netns", "exec", namespace, *command] if enter else ["unshare", "--net", *command]
@@ -94,6 +95,24 @@ def until_held(out: IO[str], nodes: list[str]) -> Iterator[str]:
         (event,) = read_history([line])
         if isinstance(event, VipHolders) and event.vip == "krogan2" and event.nodes == nodes:
             return
+
+
+@pytest.fixture(autouse=True)
+def flush_vips(bridge: str) -> None:
+    for name in NODES:
+        for address in (VIP, PROXIES):
+            ip("-n", f"{bridge}-{name}", "addr", "flush", "to", address)
+
+
+@pytest.mark.parametrize("answering", [[*NODES], ["tuchanka2a"]])
+def test_a_holder_of_the_proxies_vip_counts_only_if_it_answers_pings(bridge: str, answering: list[str]) -> None:
+    for name in NODES:
+        ip("-n", f"{LAB}-{name}", "addr", "add", f"{PROXIES}/24", "dev", "host0")
+        is_deaf = int(name not in answering)
+        ip("netns", "exec", f"{LAB}-{name}", "sysctl", "-qw", f"net.ipv4.icmp_echo_ignore_all={is_deaf}")
+    ip("-n", f"{LAB}-tuchanka2a", "addr", "add", f"{VIP}/24", "dev", "host0")
+    holders = [event for event in record(bridge) if isinstance(event, VipHolders) and event.vip == "krogan2-proxy"]
+    assert sorted({node for event in holders for node in event.nodes}) == answering
 
 
 def test_every_holder_answers_and_an_announcement_is_noted(bridge: str) -> None:

@@ -1,9 +1,13 @@
+import re
 from dataclasses import replace
 
+import pytest
+
+from tests.topologies import read_example
 from tuchanka.measure.analysis.checks.catalogue import EXAMINERS
 from tuchanka.topology.failover import Fencing
 from tuchanka.topology.instance import Instance
-from tuchanka.topology.load import load
+from tuchanka.topology.load import load, parse
 from tuchanka.topology.types import Cluster
 from tuchanka.trials.campaign.promises import keeps_commits, keeps_reads, promises
 from tuchanka.trials.faults.catalogue import CATALOGUE
@@ -87,6 +91,17 @@ def test_every_check_is_promised_somewhere_and_in_order() -> None:
     two = promises(TWO, TWO.instances[0], POWER_OFF, broken=["tuchanka2a"], primary="tuchanka2a")
     assert list(two) == [name for name in names if name not in {"commits", "retries", "most advanced"}]
     assert all(two.values())
+
+
+@pytest.mark.parametrize(
+    ("primary_vip", "proxy_vip", "is_checked"),
+    [(False, True, True), (True, True, False), (False, False, False), (True, False, False)],
+)
+def test_the_commit_fence_promises_one_holder_only_of_the_proxies_vip(primary_vip, proxy_vip, is_checked) -> None:
+    text = read_example("pair") + 'proxy.machines = ["tuchanka2a", "tuchanka2b"]\n'
+    text += 'proxy.vip = "192.168.88.105"\n' * proxy_vip
+    (cluster,) = parse(text if primary_vip else re.sub(r"(?m)^primary_vip.*", "", text), "pair.toml").clusters
+    assert ("VIPs" in promises(cluster, *cluster.instances, POWER_OFF, broken=[], primary=None)) == is_checked
 
 
 def test_only_a_fault_beside_the_clusters_may_not_be_felt_at_all() -> None:

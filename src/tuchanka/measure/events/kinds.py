@@ -215,7 +215,8 @@ class Streaming(Event):
 class VipHolders(Event):
     """The nodes that answered an ARP request for a VIP, sent at ``due``; ``t`` is the last answer (or ``due``).
 
-    ``nodes`` are the names of the nodes, or the hardware address where it is no node's.
+    ``nodes`` are the names of the nodes, or the hardware address where it is no node's. At the proxies' VIP, a node
+    must have answered a ping, too.
     """
 
     kind: ClassVar[str] = "vip-holders"

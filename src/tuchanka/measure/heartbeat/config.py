@@ -14,6 +14,14 @@ class Reader:
 
 
 @dataclass(frozen=True, slots=True)
+class ProxyVip:
+    """The VIP of an instance's proxies: its name and IP address."""
+
+    name: str
+    address: str
+
+
+@dataclass(frozen=True, slots=True)
 class Probe:
     """A node that is asked directly for its role: its name and IP address."""
 
@@ -47,6 +55,7 @@ class InstanceConfig:
     cancels: bool = False
     is_forwarded: bool = False
     proxy_port: int = 0
+    proxy_vip: ProxyVip | None = None
 
     @property
     def hosts(self) -> list[str]:

@@ -4,7 +4,10 @@ A node answers for an address as long as its kernel has it, whatever Pacemaker b
 are two holders. Where this can't be asked (no right to raw sockets, no Ethernet) nothing is said, and the checker
 says that nothing was.
 
-Source: RFC 826; RFC 5227 for the request without a sender's address, which changes no ARP cache.
+A node whose lease has ended still answers ARP for the proxies' VIP, but drops every IP packet for it. Each machine
+that claims that VIP is therefore pinged, and holds it only if it answers.
+
+Source: RFC 826; RFC 5227 for the request without a sender's address, which changes no ARP cache; RFC 792 for pings.
 """
 
 import asyncio
@@ -19,12 +22,17 @@ from dataclasses import dataclass
 from tuchanka.measure.events.kinds import Event, VipAnnounced, VipHolders
 from tuchanka.measure.heartbeat.config import InstanceConfig
 
-ETHERTYPE = 0x0806
+ETHERTYPE, IP_ETHERTYPE = 0x0806, 0x0800
 REQUEST, REPLY = 1, 2
 BROADCAST, NOBODY = b"\xff" * 6, b"\x00" * 6
 _HEADER = struct.Struct("!6s6sH")
 _BODY = struct.Struct("!HHBBH6s4s6s4s")
-_ETHERNET_IPV4 = (1, 0x0800, 6, 4)
+_ETHERNET_IPV4 = (1, IP_ETHERTYPE, 6, 4)
+ECHO_REQUEST, ECHO_REPLY = 8, 0
+_IP = struct.Struct("!BxH4xBBH4s4s")
+_ECHO = struct.Struct("!BxH4s6s")
+_ECHO_MARK = b"tvip"
+"""In place of the identifier and the sequence number."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +67,33 @@ def parse_arp(frame: bytes) -> Arp | None:
     return Arp(operation, hardware.hex(":"), socket.inet_ntoa(address), socket.inet_ntoa(about))
 
 
+def build_ping(hardware: bytes, source: str, claim: Arp) -> bytes:
+    """Return the frame that pings ``claim.address`` at the machine that has claimed it, from the asker's addresses.
+
+    The reply repeats that machine's hardware address. With a TTL of 1, no other machine can get the request.
+    """
+    holder, addresses = bytes.fromhex(claim.hardware.replace(":", "")), map(socket.inet_aton, (source, claim.address))
+    start, end = (0x45, _IP.size + _ECHO.size, 1, socket.IPPROTO_ICMP), tuple(addresses)
+    header = _IP.pack(*start, _compute_checksum(_IP.pack(*start, 0, *end)), *end)
+    checksum = _compute_checksum(_ECHO.pack(ECHO_REQUEST, 0, _ECHO_MARK, holder))
+    echo = _ECHO.pack(ECHO_REQUEST, checksum, _ECHO_MARK, holder)
+    return _HEADER.pack(holder, hardware, IP_ETHERTYPE) + header + echo
+
+
+def parse_ping_reply(packet: bytes) -> tuple[str, str] | None:
+    """Return the IP and hardware addresses that have answered a ``build_ping``; ``None`` for other ICMP packets."""
+    if len(packet) != _IP.size + _ECHO.size:
+        return None
+    *_, address, _ = _IP.unpack_from(packet)
+    kind, _, mark, hardware = _ECHO.unpack_from(packet, _IP.size)
+    return (socket.inet_ntoa(address), hardware.hex(":")) if (kind, mark) == (ECHO_REPLY, _ECHO_MARK) else None
+
+
+def _compute_checksum(data: bytes) -> int:
+    """Return the Internet checksum (RFC 1071) of an even number of bytes."""
+    return -int.from_bytes(data) % 0xFFFF
+
+
 ASK_EVERY_S = 0.5
 FRAME_BYTES = 2048
 SIOCGIFADDR = 0x8915  # netdevice(7)
@@ -71,15 +106,21 @@ async def watch_vips(instances: Sequence[InstanceConfig], emit: Callable[[Event]
         if packets is None:
             return
         loop = asyncio.get_running_loop()
-        round_ = _Round(instances, emit)
+        interface, *_, hardware = packets.getsockname()
+        replies = socket.socket(socket.AF_INET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.IPPROTO_ICMP)
 
-        def hear() -> None:
+        def ping(claim: Arp) -> None:
+            packets.sendto(build_ping(hardware, _find_source(claim.address), claim), (interface, IP_ETHERTYPE))
+
+        round_ = _Round(instances, emit, ping)
+
+        def hear(wire: socket.socket, note: Callable[[bytes, float], None]) -> None:
             with contextlib.suppress(OSError):  # the interface went down: said once, by the next call
-                round_.hear(packets.recv(FRAME_BYTES), loop.time())
+                note(wire.recv(FRAME_BYTES), loop.time())
 
-        loop.add_reader(packets, hear)
+        loop.add_reader(packets, hear, packets, round_.hear)
+        loop.add_reader(replies, hear, replies, round_.hear_ping_reply)
         try:
-            hardware = packets.getsockname()[4]
             while True:
                 round_.begin(loop.time())
                 for address in round_.addresses:
@@ -89,6 +130,8 @@ async def watch_vips(instances: Sequence[InstanceConfig], emit: Callable[[Event]
                 round_.end()
         finally:
             loop.remove_reader(packets)
+            loop.remove_reader(replies)
+            replies.close()
 
 
 def _is_vip(instance: InstanceConfig) -> bool:
@@ -98,8 +141,10 @@ def _is_vip(instance: InstanceConfig) -> bool:
 class _Round:
     """One request for every address, and what was heard since. No I/O."""
 
-    def __init__(self, instances: Sequence[InstanceConfig], emit: Callable[[Event], None]) -> None:
-        self._emit = emit
+    def __init__(
+        self, instances: Sequence[InstanceConfig], emit: Callable[[Event], None], ping: Callable[[Arp], None]
+    ) -> None:
+        self._emit, self._ping = emit, ping
         self._nodes = {probe.address: probe.node for one in instances for probe in one.probes}
         self._vips = {
             address: (one.name, name)
@@ -109,6 +154,8 @@ class _Round:
                 *((each.vip, each.address) for each in one.readers),
             )
         }
+        self._pinged = {vip.address: (one.name, vip.name) for one in instances if (vip := one.proxy_vip)}
+        self._vips |= self._pinged
         self._names: dict[str, str] = {}
         self._due = 0.0
         self._heard: dict[str, dict[str, float]] = {}
@@ -132,8 +179,15 @@ class _Round:
         if said.gratuitous:
             instance, vip = self._vips[said.address]
             self._emit(VipAnnounced(now, instance, vip, self._name(said.hardware)))
+        elif said.operation == REPLY and said.address in self._pinged:
+            self._ping(said)
         elif said.operation == REPLY:
             self._heard.setdefault(said.address, {})[said.hardware] = now
+
+    def hear_ping_reply(self, packet: bytes, now: float) -> None:
+        if reply := parse_ping_reply(packet):
+            address, hardware = reply
+            self._heard.setdefault(address, {})[hardware] = now
 
     def end(self) -> None:
         for address, (instance, vip) in self._vips.items():
@@ -160,14 +214,20 @@ def _packets(address: str) -> Iterator[socket.socket | None]:
         yield packets if name is not None and packets.getsockname()[3] == ETHERNET else None
 
 
+def _find_source(address: str) -> str:
+    """Return the address from which ``address`` is spoken to, or raise ``OSError``. Nothing is sent."""
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+        probe.connect((address, 9))
+        return str(probe.getsockname()[0])
+
+
 def _interface_to(address: str) -> str | None:
     """Return the interface that has the address from which ``address`` is spoken to. Nothing is sent."""
+    try:
+        own = socket.inet_aton(_find_source(address))
+    except OSError:
+        return None
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        try:
-            probe.connect((address, 9))
-        except OSError:
-            return None
-        own = socket.inet_aton(probe.getsockname()[0])
         for _, name in socket.if_nameindex():
             with contextlib.suppress(OSError):  # an interface without an address
                 if fcntl.ioctl(probe, SIOCGIFADDR, struct.pack("256s", name.encode()))[20:24] == own:

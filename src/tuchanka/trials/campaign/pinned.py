@@ -59,7 +59,7 @@ async def write_to(
 ) -> AsyncIterator[Writer]:
     """Run a test client that writes ``rate`` rows a second directly to ``address``; yield its record of commits."""
     config = configure(deployment, [(cluster, instance)], rate=rate)
-    direct = replace(config.instances[0], proxy_port=0, is_pooled=False, vip="")
+    direct = replace(config.instances[0], proxy_port=0, is_pooled=False, vip="", proxy_vip=None)
     pinned = replace(direct, primary=str(address), readers=(), probes=(), attributes="any")
     writer = Writer(deployment, cluster, instance, config.run)
     async with recording(deployment, replace(config, instances=(pinned,)), writer.note):
@@ -94,7 +94,7 @@ async def run_cancelling_client(
 ) -> AsyncIterator[None]:
     """During the block, run a client that cancels its slow commits; then ``add`` an event with its lost writes."""
     config = configure(deployment, [(cluster, instance)], rate=RATE)
-    cancelling = replace(config.instances[0], readers=(), probes=(), vip="", cancels=True)
+    cancelling = replace(config.instances[0], readers=(), probes=(), vip="", proxy_vip=None, cancels=True)
     writer = Writer(deployment, cluster, instance, config.run)
     async with recording(deployment, replace(config, instances=(cancelling,)), writer.note):
         yield

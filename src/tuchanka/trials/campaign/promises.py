@@ -22,7 +22,7 @@ CHECKED_BY: Mapping[Guarantee, tuple[str, ...]] = MappingProxyType(
 )
 """Guarantee → the checks that can't be promised without it."""
 OF_ONE_STACK = frozenset(check for name in NAMES for check in traits_of(name).own_checks)
-OF_STOPPED_PRIMARY = frozenset({"one primary", "margin", "fencing", "VIPs"})
+OF_STOPPED_PRIMARY = frozenset({"one primary", "margin", "fencing"})
 """These check that the old primary stops before its successor starts, which the commit fence does not promise."""
 OF_CLUSTER = frozenset(one.name for one in EXAMINERS if one.about == "cluster")
 
@@ -60,8 +60,8 @@ def promises(
         checks["changes"] = BY_NAME["changes"]
     if cluster.fencing.commit_fence:
         checks = {name: promise for name, promise in checks.items() if name not in OF_STOPPED_PRIMARY}
-    if not all(sibling.has_vip and not sibling.proxy for sibling in cluster.instances):
-        checks.pop("VIPs", None)  # the heartbeat watches only the VIPs that it uses
+    if not all(can_check_vips(cluster, sibling) for sibling in cluster.instances):
+        checks.pop("VIPs", None)
     if instance.standby_vips:
         checks["reads in order"] = BY_NAME["reads in order"]
         if why := keeps_reads(instance, fault, broken=broken, primary=primary):
@@ -75,6 +75,18 @@ def promises(
     return {
         name: checks[name] for name in dict.fromkeys((*BY_NAME, *services)) if name in checks and name not in waived
     }
+
+
+def can_check_vips(cluster: Cluster, instance: Instance) -> bool:
+    """Say whether the heartbeat watches all VIPs of the instance, and none may answer on two nodes.
+
+    It does not watch the primary's VIP beside proxies. The commit fence protects only the proxies' VIP.
+    """
+    if cluster.fencing.commit_fence and instance.server_vips:
+        return False
+    if instance.proxy:
+        return instance.proxy_vip is not None and not instance.has_vip
+    return instance.has_vip
 
 
 def must_heal_itself(cluster: Cluster, fault: Fault) -> bool:
