@@ -20,6 +20,7 @@ from tuchanka.services.replicas import ReplicaService
 from tuchanka.services.store.service import StoreService
 from tuchanka.services.tls import TlsService
 from tuchanka.services.zabbix.service import ZabbixAgents, ZabbixService
+from tuchanka.topology.endpoint import list_proxy_hosts
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster, Topology
 
@@ -157,8 +158,10 @@ def checks(topology: Topology, machine: str) -> tuple[str, ...]:
 def needed_by(fault: str, topology: Topology) -> str:
     """Return an optional service that the topology lacks for injecting the ``fault``; empty if it lacks none.
 
-    Of the services that run on dedicated machines, any one that lists the fault is enough.
+    Of the services that run on dedicated machines, any one that lists the fault is enough. A proxy may run anywhere.
     """
+    if fault in ProxyService.faults and list_proxy_hosts(topology):
+        return ""
     present = [service for service in used(topology) if not service.on_machines or service.has_own_machine(topology)]
     has_machine = any(service.on_machines and fault in service.faults for service in present)
     lacking = (service for service in SERVICES if fault in service.faults and service not in present)
@@ -166,7 +169,9 @@ def needed_by(fault: str, topology: Topology) -> str:
 
 
 def machines_for(fault: str, topology: Topology) -> tuple[str, ...]:
-    """Return the service machines into which the named ``fault`` can be injected, the archive's host first."""
+    """Return the machines into which the named ``fault`` of a service can be injected, the archive's host first."""
+    if fault in ProxyService.faults:
+        return tuple(host.name for host in list_proxy_hosts(topology))
     needed = {service.name for service in SERVICES if service.on_machines and fault in service.faults}
     archive_host = topology.archive and (topology.archive.store or topology.archive.host)
     machines = [machine.name for machine in topology.services if needed.intersection(machine.runs)]

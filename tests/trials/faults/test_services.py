@@ -14,10 +14,11 @@ import pytest
 from tests import clock
 from tests.fake_machines import FakeProvider, Step
 from tests.made import MadeLab, make
+from tests.topologies import read_example
 from tuchanka.base.errors import InputError, MachineError
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
-from tuchanka.topology.load import load
+from tuchanka.topology.load import load, parse
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.fault import Fault, Target
 from tuchanka.trials.faults.injection import heal
@@ -46,6 +47,30 @@ def test_they_are_there_where_the_topology_has_what_they_need_and_nowhere_else(f
     having = load(EXAMPLES / "routed.toml") if fault.name.startswith("proxy") else EVERYTHING
     assert unfit(fault, having, having.clusters[0]) == ""
     assert unfit(fault, WITHOUT, WITHOUT.clusters[1]).startswith("the topology has no ")
+
+
+def test_a_proxy_on_a_node_can_be_frozen_and_woken(tmp_path: Path):
+    topology = parse(read_example("pair") + 'proxy.machines = ["tuchanka2a", "tuchanka2b"]\n', "pair.toml")
+    fault, provider = CATALOGUE["proxy-hung"], FakeProvider()
+    assert unfit(fault, topology, *topology.clusters) == ""
+    check_target(fault, topology, "tuchanka2b")
+    with pytest.raises(InputError, match="witness is a witness"):
+        check_target(fault, topology, "witness")
+    make(provider, "tuchanka2a", "tuchanka2b")
+    lab = MadeLab(StateFolder(tmp_path), topology, provider)
+    clock.run(fault.heal(make_target(lab, None, None, fault, "tuchanka2b", None)))
+    assert (provider.commands("tuchanka2a"), provider.commands("tuchanka2b")) == ([], ["sh -e"])
+
+
+def test_a_rogue_machine_takes_the_proxies_vip(tmp_path: Path):
+    text = re.sub(r"(?m)^primary_vip.*", 'proxy.vip = "192.168.88.103"', read_example("pair"))
+    text += 'proxy.machines = ["tuchanka2a", "tuchanka2b"]\n'
+    topology, fault, provider = parse(text, "pair.toml"), CATALOGUE["rogue-address"], FakeProvider()
+    assert unfit(fault, topology, *topology.clusters) == ""
+    make(provider, "witness")
+    lab = MadeLab(StateFolder(tmp_path), topology, provider)
+    clock.run(fault.apply(make_target(lab, None, None, fault, "witness", None)))
+    assert provider.commands("witness")[-1] == "python3 - 192.168.88.103"
 
 
 def test_a_fault_of_the_store_hits_its_machine_whatever_was_asked_for():

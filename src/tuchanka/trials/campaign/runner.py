@@ -40,7 +40,8 @@ from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.drills import is_in_window
 from tuchanka.trials.faults.fault import Fault, Spot, find
 from tuchanka.trials.faults.injection import heal_all, heal_lab
-from tuchanka.trials.faults.targets import machines_of, make_target, resolve
+from tuchanka.trials.faults.services import proxies
+from tuchanka.trials.faults.targets import ROLES, machines_of, make_target, resolve
 
 START = "setup"
 
@@ -217,7 +218,11 @@ class _Campaign:
         deployment, instance = self.deployment, cluster.instance(planned.instance)
         copies = await stack_of(cluster).read_roles(deployment, cluster, instance)
         draw = dice(self.todo.options.seed, planned)
-        name = resolve(fault, deployment.topology, cluster, instance.name, planned.target, copies, draw)
+        wanted = planned.target
+        if wanted in ROLES and instance.proxy_vip and fault in proxies.FAULTS:  # only one proxy has clients
+            vips = (await stack_of(cluster).observe(deployment, cluster)).vips
+            wanted = next((node for vip in vips if vip.name == instance.proxy_vip.name for node in vip.nodes), wanted)
+        name = resolve(fault, deployment.topology, cluster, instance.name, wanted, copies, draw)
         target: Spot
         if isinstance(deployment, Lab):
             target = make_target(deployment, cluster, instance, fault, name, primary_of(copies))

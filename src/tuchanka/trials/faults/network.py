@@ -288,7 +288,7 @@ done
 
 
 def addresses(target: Target) -> list[str]:
-    """Return the primary VIP of the target's instance; else those of its cluster, or of all with a witness."""
+    """Return the writers' VIPs of the target's instance; else those of its cluster, or of all with a witness."""
     clusters = (
         [target.cluster]
         if target.cluster
@@ -297,17 +297,17 @@ def addresses(target: Target) -> list[str]:
     instances = (
         [target.instance] if target.instance else [instance for cluster in clusters for instance in cluster.instances]
     )
-    return [str(instance.primary_vip.address) for instance in instances if instance.has_vip]
+    return [str(vip.address) for instance in instances for vip in instance.vips if vip not in instance.standby_vips]
 
 
 def needs_vips(cluster: Cluster) -> str:
     """Say why the witness can't take the cluster's VIPs; empty if it can."""
-    has_vips = all(instance.has_vip for instance in cluster.instances)
+    has_vips = all(instance.has_vip or instance.proxy_vip for instance in cluster.instances)
     return conditions.needs_witness(cluster) or ("" if has_vips else "an instance has no VIP")
 
 
 async def take_addresses(target: Target) -> float:
-    """Cause an IP conflict: add the primary VIPs to the witness, and announce them; return when it had them."""
+    """Cause an IP conflict: add the writers' VIPs to the witness, and announce them; return when it had them."""
     (witness,) = target.machines
     await witness.run(
         [
@@ -325,7 +325,7 @@ async def take_addresses(target: Target) -> float:
 
 
 async def give_addresses_back(target: Target) -> None:
-    """Heal an IP conflict: remove the primary VIPs from the witness, and have their real holders announce them."""
+    """Heal an IP conflict: remove the writers' VIPs from the witness, and have their holders announce them."""
     topology = target.deployment.topology
     for machine in target.machines:
         if topology.witness is None or machine.name != topology.witness.name or await machine.power_state() == "off":
@@ -469,7 +469,7 @@ FAULTS = (
         family="network",
         scope="witness",
         needs=(Runner, Power),
-        does="assigns the primary's VIP to the witness as well, and announces the address there by ARP",
+        does="assigns the primary's or the proxies' VIP to the witness as well, and announces it there by ARP",
         expect="the witness rejects the clients' connections until the healing; the cluster detects nothing",
         proves=(
             "A duplicate IP address causes neither a lost commit nor a failover, "

@@ -49,7 +49,7 @@ def check_target(fault: Fault, topology: Topology, name: str) -> None:
         UnknownName: the topology has nothing of that name.
     """
     kind, takes = kind_of(topology, name), TAKES[fault.scope]
-    if kind not in takes:
+    if kind not in takes and not (fault.scope == "service" and name in registry.machines_for(fault.name, topology)):
         fitting = {
             "node": [node.name for cluster in topology.clusters for node in cluster.nodes],
             "site": [site.name for site in topology.sites],
