@@ -15,6 +15,8 @@ from tuchanka.node.proxy import control, haproxy, pools
 from tuchanka.node.proxy.lease import Lease
 from tuchanka.node.proxy.names import CHECK_EVERY_S, LEASE_S
 
+POOL = {"database": "app", "pool_mode": "transaction", "sv_active": 0, "sv_idle": 0, "sv_used": 0, "cl_waiting": 0}
+
 
 @pytest.fixture
 def proxy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeProxy:
@@ -78,6 +80,13 @@ def test_clients_are_held_until_a_new_primary_or_the_end_of_the_lease(
     assert run_verb("hold") == 0
     assert sum(proxy.time.sleeps) == pytest.approx(held_s, abs=0.3)
     proxy.console.send.assert_called_once_with("RESUME")
+
+
+def test_a_pause_waits_for_transactions_but_not_for_session_pools(proxy: FakeProxy):
+    sessions = POOL | {"pool_mode": "session", "sv_active": 3}
+    proxy.console.receive.return_value = None
+    proxy.console.ask_table.side_effect = [[sessions, POOL | {"sv_active": count}] for count in (2, 1, 0)]
+    assert (run_verb("pause"), proxy.console.ask_table.call_count) == (0, 3)
 
 
 def test_a_lease_ends_when_its_file_is_removed(proxy: FakeProxy):
@@ -164,7 +173,7 @@ def test_haproxy_gets_a_line_and_its_silence_is_an_empty_answer(tmp_path: Path, 
 def test_pools_shrink_to_the_budget_and_close_idle_connections_if_that_is_not_enough(
     proxy: FakeProxy, capsys: pytest.CaptureFixture[str], *, count: int, size: int, timeout: int, answer: object
 ):
-    proxy.console.ask_table.return_value = count * [{"sv_active": 0, "sv_idle": 15, "sv_used": 5, "cl_waiting": 0}]
+    proxy.console.ask_table.return_value = count * [POOL | {"sv_idle": 15, "sv_used": 5}]
     proxy.console.ask.return_value = answer
     pools.PoolLimiter(proxy.console, proxy.settings).look()
     commands = [call.args[0] for call in proxy.console.ask.mock_calls]
@@ -174,7 +183,7 @@ def test_pools_shrink_to_the_budget_and_close_idle_connections_if_that_is_not_en
 
 @pytest.mark.parametrize(("count", "questions", "commands"), [(1, 40, 80), (0, 2, 0)])
 def test_a_silent_pgbouncer_is_asked_rarely(proxy: FakeProxy, count: int, questions: int, commands: int):
-    proxy.console.ask_table.return_value = count * [{"sv_active": 1, "sv_idle": 0, "sv_used": 0, "cl_waiting": 0}]
+    proxy.console.ask_table.return_value = count * [POOL | {"sv_active": 1}]
     limiter = pools.PoolLimiter(proxy.console, proxy.settings)
     for _ in range(80):
         limiter.look()

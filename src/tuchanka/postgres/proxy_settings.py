@@ -2,6 +2,7 @@
 
 import math
 import re
+from collections.abc import Iterator
 from contextlib import suppress
 
 from tuchanka.node.proxy.pools import SPARE_SHARE
@@ -80,6 +81,27 @@ def derive_budget(instance: Instance, proxy: Proxy) -> int:
         return share
     needed = math.ceil(proxy.pool_size / (1 - SPARE_SHARE))
     return max(share, min(needed, read_client_setting(instance, "max_connections")))
+
+
+def list_pool_sizes(instance: Instance) -> dict[str, int]:
+    """Return name → size for the databases that have their own pool size."""
+    return {database.name: database.pool_size for database in instance.databases if database.pool_size}
+
+
+def can_have_entry(database: str) -> bool:
+    """Say whether PgBouncer's file can name a database; 1.24 reads no quotes there, although its manual says so."""
+    return database != "pgbouncer" and bool(re.fullmatch(r"[\w.-]+", database, re.ASCII))
+
+
+def render_database_entries(instance: Instance, port: int) -> Iterator[str]:
+    """Yield the lines of PgBouncer's section ``[databases]`` for the declared databases.
+
+    Each has a line, also without keys for PgBouncer, because a reload disconnects the clients of a removed line.
+    """
+    for database in (database for database in instance.databases if can_have_entry(database.name)):
+        size = database.pool_size
+        limits = f" pool_size={size} max_db_connections={size}" if size else ""
+        yield f"{database.name} = host=127.0.0.1 port={port} pool_mode={database.pooling}{limits}"
 
 
 def derive_settings(instance: Instance, proxy: Proxy) -> dict[str, str]:

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Annotated
+from typing import Annotated, Literal
 
 from tuchanka.topology.key import Key
 
@@ -32,11 +32,29 @@ class Database:
     encoding: Annotated[
         str | None, Key("the encoding with which the database is created; by default the instance's", "Encoding")
     ] = None
+    pooling: Annotated[
+        Literal["transaction", "session"],
+        Key("how long a client of PgBouncer keeps its server connection; `session` ends at a switchover"),
+    ] = "transaction"
+    pool_size: Annotated[
+        int | None,
+        Key(
+            "PgBouncer's server connections for all roles of this database together, on each proxy; by default "
+            "`proxy.pool_size` for each role",
+            least=1,
+            most=10000,
+        ),
+    ] = None
 
     @property
     def logins(self) -> tuple[str, ...]:
         """The names of the owner, the writers and the readers, each once."""
         return tuple(dict.fromkeys((self.owner, *self.writers, *self.readers)))
+
+    @property
+    def has_own_pool(self) -> bool:
+        """Whether PgBouncer treats this database differently from the instance's others."""
+        return self.pooling != "transaction" or self.pool_size is not None
 
     @property
     def reader_group(self) -> str:

@@ -195,6 +195,32 @@ def test_the_pools_share_the_budget(pools: list[Pool], size: int):
     assert decide_pool_size(pools, 40, 20) == size
 
 
+@pytest.mark.parametrize(("waiting", "size"), [(0, 20), (9, 6)])
+def test_other_pools_get_what_a_database_with_its_own_size_leaves(waiting: int, size: int):
+    pools = [Pool(0, 0, 99), *2 * [Pool(8, 0, waiting, "own")]]
+    assert decide_pool_size(pools, 40, 20, {"own": 30}) == size
+
+
+@pytest.mark.parametrize(
+    ("name", "keys", "errors"),
+    [
+        ("orders", "pool_size = 34", []),
+        ("orders", "pool_size = 35", ["databases.orders.pool_size"]),
+        ("pgbouncer", 'pooling = "session"', ["databases.pgbouncer"]),
+    ],
+)
+def test_an_own_pool_must_fit_into_the_budget_and_have_a_usable_name(name: str, keys: str, errors: list[str]):
+    text = f'{ROUTED}settings.max_connections = 100\ndatabases.{name} = {{ owner = "app", {keys} }}'
+    assert list_errors(parse(text, "t")) == errors
+
+
+def test_an_own_pool_is_changed_in_place():
+    was, now = (
+        parse(f'{ROUTED}databases.orders = {{ owner = "app"{keys} }}', "t") for keys in ("", ", pool_size = 5")
+    )
+    assert list_steps(was, now)[:2] == ["change services proxy1", "change services proxy2"]
+
+
 @pytest.mark.parametrize("pooling", ["none", "transaction"])
 def test_a_replica_closes_no_port_to_the_clients(pooling: str):
     text = ROUTED.replace('"transaction"', f'"{pooling}"')

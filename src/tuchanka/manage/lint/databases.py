@@ -5,11 +5,13 @@ from collections.abc import Iterator
 from tuchanka.base.errors import Problem
 from tuchanka.base.instance_paths import HEARTBEAT, REPLICATOR, REWINDER, ROLE_PREFIX
 from tuchanka.node.proxy.names import CHECK_ROLE, LOOKUP_ROLE
+from tuchanka.node.proxy.pools import count_usable
 from tuchanka.node.roles.roles import RESERVED
 from tuchanka.node.roles.settings import PEOPLE
 from tuchanka.postgres import rewind
 from tuchanka.postgres.database_rules import can_be_in_rule
 from tuchanka.postgres.known import objection
+from tuchanka.postgres.proxy_settings import can_have_entry, derive_budget, list_pool_sizes
 from tuchanka.services.accounts.names import CERTIFIED
 from tuchanka.services.extensions import CRON
 from tuchanka.topology.database_values import NAME_BYTES
@@ -21,6 +23,8 @@ from tuchanka.topology.requirements import PRELOADED_EXTENSIONS
 from tuchanka.topology.types import Topology
 
 SYSTEM_DATABASES = ("postgres", "template0", "template1")
+LEAST_SHARED = 2
+"""The server connections that own pool sizes must leave: for password lookups, and for other databases."""
 
 
 def check_databases(topology: Topology) -> Iterator[Problem]:
@@ -29,7 +33,10 @@ def check_databases(topology: Topology) -> Iterator[Problem]:
         for instance in cluster.instances:
             key = instance_key(cluster, instance)
             for database in instance.databases:
-                yield from _check_database(instance, database, f"{key}.{dotted(('databases', database.name))}")
+                table = f"{key}.{dotted(('databases', database.name))}"
+                yield from _check_database(instance, database, table)
+                if database.has_own_pool:
+                    yield from _check_own_pool(instance, database, table)
             yield from _check_roles(topology, instance, key)
 
 
@@ -56,6 +63,22 @@ def _check_database(instance: Instance, database: Database, key: str) -> Iterato
             yield Problem(
                 f"{key}.extensions", f"{name} must be preloaded", "add it to the instance's extensions, too"
             )
+
+
+def _check_own_pool(instance: Instance, database: Database, key: str) -> Iterator[Problem]:
+    """Yield the problems of ``pooling`` and ``pool_size`` in the table ``key`` of one database."""
+    if not (instance.proxy and instance.proxy.is_pooled):
+        hint = 'set proxy.pooling = "transaction"'
+        yield Problem(key, "has keys for PgBouncer, but the instance has no pooling", hint, "warning")
+        return
+    if not can_have_entry(database.name):
+        hint = "remove pooling and pool_size, or choose a name of ASCII letters, digits and _.- other than pgbouncer"
+        yield Problem(key, "PgBouncer's configuration can't have this name", hint)
+    reserved = sum(list_pool_sizes(instance).values())
+    most = count_usable(derive_budget(instance, instance.proxy)) - LEAST_SHARED
+    if database.pool_size and reserved > most:
+        what = f"the databases' own pools have {reserved} connections, and each proxy has only {most} for them"
+        yield Problem(f"{key}.pool_size", what, "lower this key, or raise max_connections or proxy.connections")
 
 
 def _check_roles(topology: Topology, instance: Instance, table: str) -> Iterator[Problem]:

@@ -31,6 +31,22 @@ def tell_pgbouncer(console: Session, command: str) -> bool:
     return console.send(command) and console.receive(UNIT_ENDS_S) is not None
 
 
+def pause_pgbouncer(console: Session, second_console: Session) -> bool:
+    """Pause PgBouncer, wait until its transactions have ended, and say whether that succeeded.
+
+    PAUSE itself would also wait until every client with session pooling has disconnected. The systemd unit limits the
+    wait.
+    """
+    if not console.send("PAUSE"):
+        return False
+    while console.receive(LOOK_EVERY_S) is None:
+        pools = second_console.ask_table("SHOW POOLS")
+        if not any(int(pool["sv_active"]) for pool in pools if pool["pool_mode"] != "session"):
+            console.close()
+            return bool(pools)
+    return True
+
+
 def is_answering(console: Session) -> bool:
     """Say whether PgBouncer's console answers."""
     return console.ask("SHOW VERSION") is not None
@@ -164,7 +180,7 @@ def main() -> int:
         return int(bool(problem))
     console = open_console(names, int(port))
     if verb == "pause":
-        is_done = tell_pgbouncer(console, "PAUSE")
+        is_done = pause_pgbouncer(console, open_console(names, int(port)))
     elif verb == "hold":
         hold_pause(names)
         is_done = resume_clients(console)  # sooner than the unit's own command, which has to start first

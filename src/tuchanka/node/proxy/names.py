@@ -1,6 +1,6 @@
 """The files and units of one instance's proxy on a machine."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 CONTROL = "/usr/lib/tuchanka/proxy"
 """The program ``control.py``."""
@@ -20,7 +20,8 @@ class Settings:
     """The file settings.json. ``nodes`` maps names to addresses, and ``budget`` is 0 without pooling.
 
     A proxy ends its sessions when it has not reached a primary for ``silence_s``. Planned work waits ``pause_s``
-    for a transaction. ``vip`` is the proxies' VIP, if this machine can have it.
+    for a transaction. ``vip`` is the proxies' VIP, if this machine can have it. ``pool_sizes`` has the databases with
+    their own size.
     """
 
     address: str
@@ -34,6 +35,7 @@ class Settings:
     idle_timeout: str
     pause_s: int = 5
     vip: str = ""
+    pool_sizes: dict[str, int] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

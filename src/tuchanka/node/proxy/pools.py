@@ -2,7 +2,7 @@
 
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from tuchanka.node.proxy.names import Settings
@@ -21,16 +21,31 @@ class Pool:
     busy: int
     idle: int
     waiting: int
+    database: str = ""
+
+    def count_connections(self, size: int) -> int:
+        """Return how many server connections the pool takes at this size."""
+        return max(self.busy, min(size, self.busy + self.idle + self.waiting))
 
 
-def decide_pool_size(pools: Sequence[Pool], budget: int, most: int) -> int:
-    """Return the largest size at which all pools fit, or 0. PgBouncer closes only idle connections above the size."""
-    usable = int(budget * (1 - SPARE_SHARE))
+def count_usable(budget: int) -> int:
+    """Return how many server connections of a budget the pools may fill."""
+    return int(budget * (1 - SPARE_SHARE))
 
-    def count_connections(size: int) -> int:
-        return sum(max(pool.busy, min(size, pool.busy + pool.idle + pool.waiting)) for pool in pools)
 
-    return next((size for size in range(min(most, usable), 0, -1) if count_connections(size) <= usable), 0)
+def decide_pool_size(
+    pools: Sequence[Pool], budget: int, most: int, own_sizes: Mapping[str, int] | None = None
+) -> int:
+    """Return the largest size at which all pools fit, or 0. PgBouncer closes only idle connections above the size.
+
+    The databases in ``own_sizes`` keep their size, and the others share what those leave.
+    """
+    usable, own_sizes = count_usable(budget), own_sizes or {}
+    for database, own in own_sizes.items():
+        usable -= min(own, sum(pool.count_connections(own) for pool in pools if pool.database == database))
+    shared = [pool for pool in pools if pool.database not in own_sizes]
+    sizes = range(min(most, usable), 0, -1)
+    return next((size for size in sizes if sum(pool.count_connections(size) for pool in shared) <= usable), 0)
 
 
 class PoolLimiter:
@@ -49,10 +64,15 @@ class PoolLimiter:
         if not rows:
             return
         pools = [
-            Pool(int(row["sv_active"]), int(row["sv_idle"]) + int(row["sv_used"]), int(row["cl_waiting"]))
+            Pool(
+                int(row["sv_active"]),
+                int(row["sv_idle"]) + int(row["sv_used"]),
+                int(row["cl_waiting"]),
+                row["database"],
+            )
             for row in rows
         ]
-        size = decide_pool_size(pools, self._settings.budget, self._settings.pool_size)
+        size = decide_pool_size(pools, self._settings.budget, self._settings.pool_size, self._settings.pool_sizes)
         idle_timeout = self._settings.idle_timeout if size else SCARCE_IDLE_TIMEOUT
         for command in (f"SET default_pool_size = {max(size, 1)}", f"SET server_idle_timeout = '{idle_timeout}'"):
             if self._console.ask(command) is None:  # repeated each time, because a reload undoes it

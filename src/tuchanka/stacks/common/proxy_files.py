@@ -18,7 +18,14 @@ from tuchanka.node.proxy.names import (
     Settings,
 )
 from tuchanka.postgres.proxy_access import find_heartbeat_source, find_proxy_rules
-from tuchanka.postgres.proxy_settings import derive_budget, derive_keepalives, derive_settings, find_server_sslmode
+from tuchanka.postgres.proxy_settings import (
+    derive_budget,
+    derive_keepalives,
+    derive_settings,
+    find_server_sslmode,
+    list_pool_sizes,
+    render_database_entries,
+)
 from tuchanka.services.base import LAB_CA, PATRONI_CA_OF, TLS_CERTIFICATE, TLS_KEY
 from tuchanka.services.proxy.service import PACKAGE, UNITS, locate_tls_file
 from tuchanka.services.templating import fill
@@ -63,6 +70,7 @@ def _render_instance(topology: Topology, machine: str, instance: Instance, proxy
         idle_timeout=of_pgbouncer["server_idle_timeout"],
         pause_s=proxy.pause_s,
         vip=str(proxy.vip) if proxy.vip and topology.is_node(machine) else "",
+        pool_sizes=list_pool_sizes(instance),
     )
     tls = {"certificate_file": TLS_CERTIFICATE, "key_file": TLS_KEY, "ca_file": LAB_CA}
     values = asdict(settings) | {
@@ -82,6 +90,7 @@ def _render_instance(topology: Topology, machine: str, instance: Instance, proxy
         "check_ms": round(1000 * CHECK_S),
         "keepalives": derive_keepalives(instance),
         "settings": of_pgbouncer,
+        "database_entries": [*render_database_entries(instance, settings.port)],
         "tls": tls | {key: locate_tls_file(instance, key) for key in proxy.tls_files},
         "server_sslmode": find_server_sslmode(instance, proxy),
         "role": LOOKUP_ROLE,
