@@ -11,7 +11,7 @@ import pytest
 
 from tests.services.proxy_watch import MovedNames
 from tests.stepped_time import SteppedTime
-from tuchanka.node.proxy import control, haproxy, lease, pools, watch
+from tuchanka.node.proxy import control, haproxy, holding, lease, pools, watch
 from tuchanka.node.proxy.names import Settings
 from tuchanka.node.session import Session
 
@@ -53,8 +53,9 @@ class FakeProxy:
         self.names, self.settings, self._proc = MovedNames("shop", str(root)), SETTINGS, root / "proc"
         self.checks, self.route, self.in_use, self.network = {"pg1": PRIMARY, "pg2": STANDBY}, "pg1", {"pg1"}, "open"
         self.effects, self.refused, self.attempts = list[str](), list[set[int]](), list[Attempt]()
+        self.weighted = {"for:pgbouncer/pg1"}
         self.console = Mock(Session, **{"ask.return_value": [], "ask_table.return_value": []})
-        self.time = SteppedTime(monkeypatch, control, lease, pools, watch)
+        self.time = SteppedTime(monkeypatch, control, holding, lease, pools, watch)
         for module in (haproxy, watch):
             monkeypatch.setattr(module, "tell_haproxy", self._tell_haproxy)
         monkeypatch.setattr(haproxy, "Path", lambda path: self._proc if path == "/proc" else Path(path))
@@ -85,13 +86,17 @@ class FakeProxy:
         if command.startswith("set map"):
             self.route = command.rpartition("to:")[2]
             self.effects.append(f"route {self.route}")
-        elif closed := re.fullmatch(r"shutdown sessions server to:(\w+)/\1", command):
+        elif command.startswith("set weight"):
+            for server, weight in re.findall(r"set weight (\S+) (\d)", command):
+                (self.weighted.add if weight == "1" else self.weighted.discard)(server)
+        elif closed := re.fullmatch(r"shutdown sessions server to:(\w+)/\1(; .*)?", command):
             self.in_use.discard(closed[1])
             self.effects.append(f"close {closed[1]}")
         elif self.checks:
-            rows = [f"shop,{node},0,{check}\n" for node, check in self.checks.items()]
-            rows += [f"to:{node},{node},{int(node in self.in_use)},,\n" for node in self.checks]
-            table = "# pxname,svname,scur,check_status,check_code\n" + "".join(rows)
+            rows = [f"shop,{node},0,{check},1\n" for node, check in self.checks.items()]
+            rows += [f"to:{node},{node},{int(node in self.in_use)},,,1\n" for node in self.checks]
+            rows += [f"{server.replace('/', ',')},0,,,1\n" for server in self.weighted]
+            table = "# pxname,svname,scur,check_status,check_code,weight\n" + "".join(rows)
             return f"{table}\n0x1 primary to:{self.route}\n\nName: HAProxy\nPid: {WORKER}\n"
         return ""
 

@@ -227,8 +227,8 @@ def is_open(port: int) -> bool:
 
 
 @contextmanager
-def drop_packets(match: str) -> Iterator[None]:
-    rules = f"table ip cut {{ chain input {{ type filter hook input priority -9; {match} drop; }}; }}"
+def drop_packets(match: str, verdict: str = "drop") -> Iterator[None]:
+    rules = f"table ip cut {{ chain input {{ type filter hook input priority -9; {match} {verdict}; }}; }}"
     subprocess.run([NFT, rules], check=True)
     try:
         yield

@@ -3,7 +3,6 @@
 import asyncio
 import json
 import re
-import select
 import socket
 import subprocess
 import time
@@ -176,17 +175,46 @@ def test_sessions_outlive_a_reload_but_not_their_primary(bed: ProxyBed, roles: d
         until(lambda: ask_all(sessions) == {"ended"}, "the end of all sessions")
 
 
-def test_a_connection_attempt_to_a_dead_primary_ends_at_the_failover(bed: ProxyBed):
-    """PgBouncer makes one attempt at a time, so its clients would wait for ``server_connect_timeout``."""
+def count_pooled(bed: ProxyBed, column: str) -> int:
+    return sum(int(pool[column]) for pool in bed.console.ask_table("SHOW POOLS"))
+
+
+@pytest.mark.parametrize("fault", ["drop", "reject with tcp reset"], ids=["power loss", "crash"])
+def test_a_failover_fails_only_the_transactions_in_progress(bed: ProxyBed, fault: str):
+    """Clients send their queries one after another: during PgBouncer's first attempt to connect, and later."""
     bed.start(silence_s=HANGS_S)
-    config = Path(bed.names.find_config("haproxy.cfg"))
-    config.write_text(re.sub(r"timeout connect [\d.]+s", "timeout connect 1h", config.read_text()))
-    bed.reload()
-    with drop_packets(f"ip daddr {NODES['pg1']}"), socket.create_connection(("127.0.0.1", POOLED), HANGS_S) as pooler:
-        pooler.sendall(b"the request for TLS")
-        until(lambda: "pg1" in bed.look().in_use, "the attempt")
+    with ExitStack() as stack:
+        pool = stack.enter_context(ThreadPoolExecutor(9))
+        busy, idle, *waiting = (stack.enter_context(closing(connect(POOLED))) for _ in range(6))
+        for session in (busy, *waiting):
+            session.execute("begin")
+        for session in waiting:
+            session.execute("commit")
+        new = "" if fault == "drop" else "tcp flags syn"
+        stack.enter_context(drop_packets(f"ip daddr {NODES['pg1']} {new}", fault))
+        if new:
+            bed.server.sql("select pg_terminate_backend(pid) from pg_stat_activity where client_port > 0")
+        until(lambda: not count_pooled(bed, "sv_idle"), "the end of the idle server connections")
+        asked = []
+        for session in waiting:
+            asked.append(pool.submit(ask_all, [session]))
+            time.sleep(0.4)
+        failed = pool.submit(ask_all, [busy])
         bed.answer(pg2=PRIMARY)
-        assert select.select([pooler], [], [], HANGS_S)[0]
+        assert [answer.result() for answer in asked] == 4 * [{NODES["pg2"]}]
+        assert (failed.result(), ask_all([idle])) == ({"ended"}, {NODES["pg2"]})
+
+
+def test_waiting_clients_never_get_the_former_primary_as_a_standby(bed: ProxyBed):
+    bed.start(silence_s=HANGS_S)
+    with closing(connect(POOLED)) as session, ThreadPoolExecutor() as pool:
+        bed.answer(pg1=STANDBY)
+        until(lambda: not is_open(POOLED) and not count_pooled(bed, "sv_idle"), "the demotion")
+        asked = pool.submit(ask_all, [session])
+        with pytest.raises(TimeoutError):
+            asked.result(2)
+        bed.answer(pg2=PRIMARY)
+        assert asked.result() == {NODES["pg2"]}
 
 
 def test_sessions_survive_a_short_silence_and_end_after_the_limit(bed: ProxyBed):

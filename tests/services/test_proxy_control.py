@@ -181,6 +181,14 @@ def test_pools_shrink_to_the_budget_and_close_idle_connections_if_that_is_not_en
     assert ("did not accept" in capsys.readouterr().err) == (answer is None)
 
 
+def test_idle_server_connections_are_closed_as_long_as_clients_wait_for_a_primary(proxy: FakeProxy):
+    proxy.console.ask_table.return_value = [POOL]
+    limiter = pools.PoolLimiter(proxy.console, proxy.settings)
+    for is_holding in (False, True, True, False):
+        limiter.look(is_holding=is_holding)
+    assert [call.args[0].split("'")[1] for call in proxy.console.ask.mock_calls[1::2]] == ["600", "0.01", "600"]
+
+
 @pytest.mark.parametrize(("count", "questions", "commands"), [(1, 40, 80), (0, 2, 0)])
 def test_a_silent_pgbouncer_is_asked_rarely(proxy: FakeProxy, count: int, questions: int, commands: int):
     proxy.console.ask_table.return_value = count * [POOL | {"sv_active": 1}]

@@ -19,7 +19,7 @@ from tests.services.fake_proxy import (
     WORKER,
     FakeProxy,
 )
-from tuchanka.node.proxy import watch
+from tuchanka.node.proxy import holding, watch
 from tuchanka.node.proxy.haproxy import end_older_workers, read_route, write_route
 from tuchanka.node.proxy.names import CHECK_EVERY_S
 
@@ -70,7 +70,8 @@ def test_the_route_moves_before_the_sessions_of_a_former_primary_end(
     proxy.checks = {f"pg{number}": check for number, check in enumerate(checks, 1)}
     start_watch(proxy)(1)
     assert (read_route(proxy.names), proxy.effects, proxy.refused) == (route, effects, [refused])
-    assert capsys.readouterr().err.startswith(said)
+    assert capsys.readouterr().err.removeprefix("pooled clients wait for a primary\n").startswith(said)
+    assert proxy.weighted == {f"for:pgbouncer/{route}"} - {"for:pgbouncer/-"}
 
 
 def test_the_first_primary_ends_no_session(proxy: FakeProxy):
@@ -132,6 +133,29 @@ def test_a_primary_without_a_role_check_gets_clients_while_its_port_is_open(
     proxy.checks["pg1"] = PRIMARY
     assert look()
     assert (proxy.refused[-1], any(attempt.is_open for attempt in proxy.attempts)) == (set(), False)
+
+
+@pytest.mark.parametrize("network", ["refused", "silent", "no route"])
+def test_pooled_clients_wait_from_a_failed_probe_until_a_role_check_passes(proxy: FakeProxy, network: str):
+    look, proxy.checks["pg1"] = start_watch(proxy), UNKNOWN
+    look(2)
+    assert proxy.weighted == {"for:pgbouncer/pg1"}
+    proxy.network = network
+    look(2)
+    proxy.network = "open"
+    look(2)
+    assert proxy.weighted == set()
+    proxy.checks["pg2"] = PRIMARY
+    look()
+    assert proxy.weighted == {"for:pgbouncer/pg2"}
+
+
+def test_pooled_clients_continue_without_a_role_check_once_the_port_has_stayed_open(proxy: FakeProxy):
+    look, proxy.checks["pg1"], proxy.network = start_watch(proxy), UNKNOWN, "refused"
+    look(2)
+    proxy.network = "open"
+    look(holding.UNCONFIRMED_S + 2)
+    assert proxy.weighted == {"for:pgbouncer/pg1"}
 
 
 def test_a_successful_attempt_counts_once(proxy: FakeProxy):

@@ -14,6 +14,8 @@ from tuchanka.topology.instance import Instance
 from tuchanka.topology.network import Proxy
 
 POOLED_SHARE, LEAST_BUDGET = 0.8, 4
+LOGIN_WAIT_S = 120
+"""How long PgBouncer's login may wait for a primary; a waiting query has the same limit by default."""
 _SECONDS = (
     *("autodb_idle_timeout", "cancel_wait_timeout", "client_idle_timeout", "client_login_timeout"),
     *("idle_transaction_timeout", "query_timeout", "query_wait_timeout", "server_check_delay"),
@@ -111,7 +113,7 @@ def derive_settings(instance: Instance, proxy: Proxy) -> dict[str, str]:
         "max_client_conn": "4000",
         "max_prepared_statements": "200",
         "server_login_retry": "0.1",  # after a failover, the new primary is tried at once
-        "server_connect_timeout": "5",
+        "server_connect_timeout": str(LOGIN_WAIT_S),
         "server_idle_timeout": "600",
         **{f"tcp_keep{name}": str(value) for name, value in derive_keepalives(instance).items()},
         **dict.fromkeys(("log_connections", "log_disconnections", "log_stats"), "0"),

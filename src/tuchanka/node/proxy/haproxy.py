@@ -5,6 +5,7 @@ import os
 import re
 import signal
 import socket
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import dataclass
 from enum import StrEnum
@@ -16,6 +17,8 @@ ANSWER_S = 2.0
 NO_NODE = "-"
 SESSIONS = "to:"
 """The prefix of the backend that has a node's sessions."""
+POOLER = "for:pgbouncer"
+"""The backend of PgBouncer's connections, in which a weight chooses the node."""
 
 
 class Answer(StrEnum):
@@ -29,12 +32,16 @@ class Answer(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Worker:
-    """The process of HAProxy that accepts connections, the node to which it sends them, and the nodes in use."""
+    """The process of HAProxy that accepts connections, the node to which it sends them, and the nodes in use.
+
+    ``weighted`` has the backend and the name of each server with a weight.
+    """
 
     pid: int
     answers: dict[str, Answer]
     route: str = NO_NODE
     in_use: tuple[str, ...] = ()
+    weighted: tuple[tuple[str, str], ...] = ()
 
     @property
     def primaries(self) -> list[str]:
@@ -66,8 +73,21 @@ def find_worker(names: ProxyNames) -> Worker | None:
         return None
     rows, route = [*csv.DictReader(table.splitlines())], re.match(rf"\S+ primary {SESSIONS}(\S+)", rest)
     answers = {row["svname"]: _read_answer(row) for row in rows if row["# pxname"] == names.instance}
-    in_use = tuple(row["svname"] for row in rows if row["# pxname"].startswith(SESSIONS) and row["scur"] != "0")
-    return Worker(int(pid[1]), answers, route[1] if route else NO_NODE, in_use)
+    servers = [row for row in rows if row["svname"] != NO_NODE]
+    in_use = (
+        row["svname"] for row in servers if row["# pxname"].startswith((SESSIONS, POOLER)) and row["scur"] != "0"
+    )
+    weighted = tuple((row["# pxname"], row["svname"]) for row in servers if row["weight"] != "0")
+    return Worker(int(pid[1]), answers, route[1] if route else NO_NODE, tuple(in_use), weighted)
+
+
+def set_weights(names: ProxyNames, worker: Worker, backend: str, chosen: Collection[str]) -> None:
+    """Send the new connections of a backend only to the ``chosen`` servers; existing sessions continue."""
+    before = {server for name, server in worker.weighted if name == backend}
+    commands = [f"set weight {backend}/{server} 1" for server in chosen if server not in before]
+    commands += [f"set weight {backend}/{server} 0" for server in sorted(before) if server not in chosen]
+    if commands:
+        tell_haproxy(names.status_socket, "; ".join(commands))
 
 
 def _read_answer(row: dict[str, str]) -> Answer:

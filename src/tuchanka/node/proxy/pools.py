@@ -11,7 +11,7 @@ from tuchanka.node.session import Session
 EVERY_S, RETRY_S = 0.25, 5.0
 SPARE_SHARE = 0.1
 """HAProxy enforces the budget itself. This share stays free for new pools and for cancel requests."""
-SCARCE_IDLE_TIMEOUT = "1"
+SCARCE_IDLE_TIMEOUT, HOLDING_IDLE_TIMEOUT = "1", "0.01"
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,12 +53,17 @@ class PoolLimiter:
 
     def __init__(self, console: Session, settings: Settings) -> None:
         self._console, self._settings = console, settings
-        self._due = 0.0
+        self._due, self._was_holding = 0.0, False
 
-    def look(self) -> None:
-        """Adjust the size, if that is due."""
-        if time.monotonic() < self._due:
+    def look(self, *, is_holding: bool = False) -> None:
+        """Adjust the size, if that is due.
+
+        While clients wait for a primary (``is_holding``), idle server connections are closed: they may lead to a dead
+        machine, and a transaction that got one would fail.
+        """
+        if time.monotonic() < self._due and is_holding == self._was_holding:
             return
+        self._was_holding = is_holding
         rows = self._console.ask_table("SHOW POOLS")
         self._due = time.monotonic() + (EVERY_S if rows else RETRY_S)  # a hung PgBouncer must not delay the route
         if not rows:
@@ -74,6 +79,8 @@ class PoolLimiter:
         ]
         size = decide_pool_size(pools, self._settings.budget, self._settings.pool_size, self._settings.pool_sizes)
         idle_timeout = self._settings.idle_timeout if size else SCARCE_IDLE_TIMEOUT
+        if is_holding:
+            idle_timeout = HOLDING_IDLE_TIMEOUT
         for command in (f"SET default_pool_size = {max(size, 1)}", f"SET server_idle_timeout = '{idle_timeout}'"):
             if self._console.ask(command) is None:  # repeated each time, because a reload undoes it
                 sys.stderr.write(f"PgBouncer did not accept {command}\n")

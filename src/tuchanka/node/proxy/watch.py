@@ -18,6 +18,7 @@ from typing import NoReturn
 from tuchanka.node.proxy.address import VipOffer
 from tuchanka.node.proxy.haproxy import (
     NO_NODE,
+    POOLER,
     SESSIONS,
     Answer,
     Worker,
@@ -27,7 +28,8 @@ from tuchanka.node.proxy.haproxy import (
     tell_haproxy,
     write_route,
 )
-from tuchanka.node.proxy.names import CHECK_EVERY_S, CHECK_S, NFT_S, ProxyNames, Settings
+from tuchanka.node.proxy.holding import PoolerHold
+from tuchanka.node.proxy.names import CHECK_EVERY_S, CHECK_S, NFT_S, PRIMARY_CHECK_EVERY_S, ProxyNames, Settings
 from tuchanka.node.proxy.pools import PoolLimiter
 from tuchanka.node.session import Session
 from tuchanka.node.systemd import notify_systemd
@@ -76,23 +78,28 @@ def prepare_route(names: ProxyNames, settings: Settings) -> None:
 
 
 class PortProbe:
-    """Connects to a server's port again and again, without waiting."""
+    """Connects to a server's port again and again, without waiting. ``has_failed`` is the last result."""
 
     def __init__(self, every_s: float = PROBE_EVERY_S) -> None:
         self._socket: socket.socket | None = None
         self._began, self._every_s = -math.inf, every_s
+        self.has_failed = False
 
     def has_connected(self, address: str, port: int) -> bool:
         """Say whether a TCP connection has succeeded since the last call, and start the next attempt when due."""
         is_connected = False
         if self._socket and select.select([], [self._socket], [], 0)[1]:
             is_connected = not self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+            self.has_failed = not is_connected
             self.close()
+        elif self._socket and time.monotonic() - self._began > PRIMARY_CHECK_EVERY_S:
+            self.has_failed = True
         if time.monotonic() - self._began > self._every_s:
             self.close()
             self._socket, self._began = socket.socket(), time.monotonic()
             self._socket.settimeout(0)
             if self._socket.connect_ex((address, port)) not in {0, errno.EINPROGRESS}:
+                self.has_failed = True
                 self.close()
         return is_connected
 
@@ -123,7 +130,7 @@ class Watch:
 
     def __init__(self, names: ProxyNames, settings: Settings, console: Session) -> None:
         self._names, self._settings, self._console = names, settings, console
-        self._probe = PortProbe()
+        self._probe, self.hold = PortProbe(), PoolerHold(names)
         self._answered_at = self._reached_at = self._refused_at = self._looked_at = time.monotonic()
         self._refused: set[int] | None = None
         self._has_given_up = False
@@ -156,6 +163,7 @@ class Watch:
         """Say whether the node ``route`` passes the role check as the primary, or has just accepted a connection."""
         if route in worker.primaries or route not in self._settings.nodes:
             self._probe.close()
+            self._probe.has_failed = False
             return route in worker.primaries
         return self._probe.has_connected(self._settings.nodes[route], self._settings.server_port)
 
@@ -163,6 +171,8 @@ class Watch:
         """Point HAProxy at the primary, end the sessions on other nodes, and return that node or ``NO_NODE``."""
         names, last = self._names, read_route(self._names)
         route = decide_route(worker, last)
+        if self._settings.budget:  # before the map, whose change ends a pause
+            self.hold.steer(worker, route, has_port_failed=self._probe.has_failed)
         if route != worker.route:
             tell_haproxy(names.status_socket, f"set map {names.route} primary {SESSIONS}{route}")
         self._close_sessions({*worker.in_use, worker.route} - {route, NO_NODE})
@@ -177,7 +187,9 @@ class Watch:
 
     def _close_sessions(self, nodes: Collection[str]) -> None:
         for node in nodes:
-            tell_haproxy(self._names.status_socket, f"shutdown sessions server {SESSIONS}{node}/{node}")
+            backends = (f"{SESSIONS}{node}", POOLER) if self._settings.budget else (f"{SESSIONS}{node}",)
+            commands = (f"shutdown sessions server {backend}/{node}" for backend in backends)
+            tell_haproxy(self._names.status_socket, "; ".join(commands))
 
     def _give_up_sessions(self, worker: Worker) -> None:
         """End all sessions: this machine answers the clients' keepalives, so they would not try another proxy."""
@@ -215,6 +227,6 @@ def watch_haproxy(names: ProxyNames, settings: Settings, console: Session) -> No
         if settings.vip:
             offer.look(has_primary=primary_port.is_open() and is_settled)
         if settings.budget:
-            limiter.look()
+            limiter.look(is_holding=watch.hold.is_holding)
         notify_systemd(b"WATCHDOG=1")
         time.sleep(CHECK_EVERY_S if is_settled else SOON_S)

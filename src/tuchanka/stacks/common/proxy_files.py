@@ -6,7 +6,7 @@ from dataclasses import asdict
 from tuchanka.base.files import File
 from tuchanka.base.system_paths import FAMILY_PATHS
 from tuchanka.cluster.contract.blueprint import blueprint_of
-from tuchanka.node.proxy.haproxy import Answer
+from tuchanka.node.proxy.haproxy import POOLER, Answer
 from tuchanka.node.proxy.names import (
     CHECK_EVERY_S,
     CHECK_ROLE,
@@ -19,6 +19,7 @@ from tuchanka.node.proxy.names import (
 )
 from tuchanka.postgres.proxy_access import find_heartbeat_source, find_proxy_rules
 from tuchanka.postgres.proxy_settings import (
+    LOGIN_WAIT_S,
     derive_budget,
     derive_keepalives,
     derive_settings,
@@ -81,6 +82,8 @@ def _render_instance(topology: Topology, machine: str, instance: Instance, proxy
         "names": names,
         "system": FAMILY_PATHS[topology.family],
         "answers": Answer,
+        "pooler": POOLER,
+        "login_wait_s": LOGIN_WAIT_S,
         "rules": find_proxy_rules(topology, instance),
         "heartbeat_source": find_heartbeat_source(topology, instance, machine),
         "check_port": instance.port + ROLE_CHECK_OFFSET,
