@@ -15,10 +15,12 @@ PATRONI = PACEMAKER.partition("standby_vips")[0].replace("fencing = { commit_fen
 MACHINE = '[services.{0}]\naddress = "10.77.0.14"\nsite = "dc3"\nruns = ["{0}"]\n'
 ARCHIVE = '[archive]\npassphrase_file = "passphrase"\n'
 TWO_ADDRESSES = r'{ address = "10.77.6.\1", client_address = "10.77.0.\1"'
+PROXIED = f'{PACEMAKER}proxy = {{ machines = ["proxy"] }}\n{MACHINE.format("proxy")}'
 FEATURES = {
     "Pacemaker": PACEMAKER,
     "Patroni": PATRONI.replace('rejoin = "automatic"', ""),
-    "`proxy`": f'{PACEMAKER}proxy = {{ machines = ["proxy"] }}\n{MACHINE.format("proxy")}',
+    "`proxy`": PROXIED,
+    "`proxy.read_port`": PROXIED.replace('["proxy"] }', '["proxy"], read_port = 5732 }'),
     "`role_check`": f"{PACEMAKER}role_check = true\n",
     "no `primary_vip`": PACEMAKER.partition("primary_vip")[0],
     "backups from a standby": f'{PACEMAKER}{ARCHIVE}directory = "/mnt/archive"\nbackup_from = "standby"\n',
@@ -56,5 +58,12 @@ def list_port_rows() -> Iterator[tuple[str, ...]]:
                 callers[row] += (ROLES[name] for name in port.callers)
                 callers[row] += ["clients"] if port.networks else []
     for row, found in features.items():
-        needed = "always" if {*found} == {*FEATURES} else "Pacemaker" if "Pacemaker" in found else _join(found)
+        found[:] = [feature for feature in found if feature != "`proxy.read_port`" or "`proxy`" not in found]
+        needed = (
+            "always"
+            if {*found} >= FEATURES.keys() - {"`proxy.read_port`"}
+            else "Pacemaker"
+            if "Pacemaker" in found
+            else _join(found)
+        )
         yield *row, needed, _join(hosts[row]), _join(callers[row])

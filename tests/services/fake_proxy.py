@@ -11,7 +11,7 @@ import pytest
 
 from tests.services.proxy_watch import MovedNames
 from tests.stepped_time import SteppedTime
-from tuchanka.node.proxy import control, haproxy, holding, lease, pools, watch
+from tuchanka.node.proxy import control, haproxy, holding, lease, pools, reads, watch
 from tuchanka.node.proxy.names import Settings
 from tuchanka.node.session import Session
 
@@ -55,7 +55,7 @@ class FakeProxy:
         self.effects, self.refused, self.attempts = list[str](), list[set[int]](), list[Attempt]()
         self.weighted = {"for:pgbouncer/pg1"}
         self.console = Mock(Session, **{"ask.return_value": [], "ask_table.return_value": []})
-        self.time = SteppedTime(monkeypatch, control, holding, lease, pools, watch)
+        self.time = SteppedTime(monkeypatch, control, holding, lease, pools, reads, watch)
         for module in (haproxy, watch):
             monkeypatch.setattr(module, "tell_haproxy", self._tell_haproxy)
         monkeypatch.setattr(haproxy, "Path", lambda path: self._proc if path == "/proc" else Path(path))

@@ -50,8 +50,10 @@ CLONE_NEWNET = 0x40000000
 
 
 class Database(Server):
+    addresses = (*NODES.values(), OTHER_PROXY)
+
     def launch(self) -> None:
-        self.port, addresses = 5432, ",".join((*NODES.values(), OTHER_PROXY))
+        self.port, addresses = 5432, ",".join(self.addresses)
         argv = [self.programs / "postgres", "-D", self.data, "-k", self.folder, "-F", "-h", addresses]
         with (self.folder / "log").open("ab") as log:
             self.process = subprocess.Popen(argv, stderr=log, cwd=self.folder, **self.account)

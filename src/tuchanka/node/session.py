@@ -88,9 +88,14 @@ class Session:
             self.receive(ASK_S, abandon=True, table=table)
         return table
 
-    def send(self, query: str) -> bool:
-        """Start a query, and say whether that was possible."""
-        if not self._connect(time.monotonic() + ASK_S):
+    @property
+    def is_open(self) -> bool:
+        """Whether there is a connection, or an attempt that has not failed yet."""
+        return self._connection is not None
+
+    def send(self, query: str, *, seconds: float = ASK_S) -> bool:
+        """Start a query, and say whether that was possible; a login that needs more ``seconds`` goes on next time."""
+        if not self._connect(time.monotonic() + seconds):
             return False
         if not self._libpq.PQsendQuery(self._connection, query.encode()):
             self.close()

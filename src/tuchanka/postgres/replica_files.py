@@ -7,6 +7,7 @@ from tuchanka.base.files import File
 from tuchanka.base.instance_paths import FETCH
 from tuchanka.node.archive import paths as archive
 from tuchanka.node.postgres.replicator import verifying
+from tuchanka.node.proxy.names import READ_PROXIES
 from tuchanka.node.replica import files
 from tuchanka.node.slots.rules import name_replica
 from tuchanka.postgres import tls
@@ -15,6 +16,7 @@ from tuchanka.services.archive.service import PUSH_S, UNITS, ArchiveService, pro
 from tuchanka.services.node_package import render_program
 from tuchanka.services.replicas import describe_copy, view_as_node
 from tuchanka.services.templating import fill
+from tuchanka.topology.endpoint import list_read_replicas
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Topology
 
@@ -84,7 +86,10 @@ def render_replica_files(topology: Topology, name: str) -> dict[str, File]:
     for instance, copy in zip(cluster.instances, view.clusters[0].instances, strict=True):
         overrides = {"primary_conninfo": render_conninfo(topology, instance, name)}
         overrides |= {"archive_mode": "off", "archive_command": ""}
-        following = replace(copy, settings={**copy.settings, **overrides})
+        proxy = instance.proxy if replica in list_read_replicas(cluster, instance) else None
+        if proxy:
+            overrides[READ_PROXIES] = ",".join(str(topology.machine(host).address) for host in proxy.machines)
+        following = replace(copy, settings={**copy.settings, **overrides}, proxy=proxy)
         rendered |= instance_files(view, view.clusters[0], following, name, TIMEOUTS, manager="its keeper")
     texts = {
         files.SETTINGS: json.dumps(asdict(make_replica_settings(topology, name)), indent=2) + "\n",

@@ -14,6 +14,7 @@ from tuchanka.services.archive.service import UNITS
 from tuchanka.services.base import Service, list_admitted_networks
 from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.services.node_package import render_program
+from tuchanka.topology.endpoint import list_callers, list_read_replicas
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.services import Accounts
 from tuchanka.topology.types import Cluster, Node, Topology
@@ -151,8 +152,12 @@ class ReplicaService(Service):
 
     def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
         """Yield the ports of a replica's servers."""
-        for instance in topology.find_replica(machine)[0].instances if topology.is_replica(machine) else ():
-            yield Port(instance.port, "PostgreSQL", instance.nodes, list_admitted_networks(topology, instance))
+        if not topology.is_replica(machine):
+            return
+        cluster, replica = topology.find_replica(machine)
+        for instance in cluster.instances:
+            callers = list_callers(instance) if replica in list_read_replicas(cluster, instance) else instance.nodes
+            yield Port(instance.port, "PostgreSQL", callers, list_admitted_networks(topology, instance))
 
     def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
         """Yield a replica's secrets and state."""

@@ -7,6 +7,7 @@ from typing import Literal
 from tuchanka.topology.instance import NO_VIP, Instance, Vip
 from tuchanka.topology.links import find_client_address, has_two_networks, list_client_subnets
 from tuchanka.topology.network import PROXY, Witness
+from tuchanka.topology.replicas import Replica
 from tuchanka.topology.types import AnyMachine, Cluster, Topology
 
 BESIDE_SERVER_OFFSET, UNPOOLED_OFFSET = 100, 200
@@ -55,6 +56,24 @@ def find_unpooled_endpoint(topology: Topology, instance: Instance) -> Endpoint:
     if not instance.proxy:
         return endpoint
     return Endpoint("proxy", endpoint.hosts, instance.proxy.unpooled_port or instance.port + UNPOOLED_OFFSET)
+
+
+def find_read_endpoint(topology: Topology, instance: Instance) -> Endpoint | None:
+    """Return the proxies' read port; ``None`` if the instance has none."""
+    if not (instance.proxy and instance.proxy.read_port):
+        return None
+    return Endpoint("proxy", find_endpoint(topology, instance).hosts, instance.proxy.read_port)
+
+
+def list_read_replicas(cluster: Cluster, instance: Instance) -> tuple[Replica, ...]:
+    """Return the replicas to which the instance's read port may lead: all that have no delay."""
+    has_read_port = instance.proxy and instance.proxy.read_port
+    return tuple(replica for replica in cluster.replicas if has_read_port and not replica.delay_s)
+
+
+def has_read_replicas(cluster: Cluster) -> bool:
+    """Say whether a read port leads to any replica of the cluster."""
+    return any(list_read_replicas(cluster, instance) for instance in cluster.instances)
 
 
 def list_proxy_ports(topology: Topology, instance: Instance) -> tuple[int, int]:

@@ -129,6 +129,17 @@ class Proxy:
     unpooled_port: Annotated[
         int | None, Key("the port that bypasses PgBouncer; by default the instance's port plus 200", "Port")
     ] = None
+    read_port: Annotated[
+        int | None, Key("a port that spreads connections over the standbys and replicas; by default none", "Port")
+    ] = None
+    read_lag_s: Annotated[
+        int,
+        Key(
+            "the lag beyond which a copy gets no new connections of `read_port`; at least 2 s",
+            "Duration",
+            called="max_read_lag",
+        ),
+    ] = 10
     connections: Annotated[
         int | None,
         Key("the pooled server connections of all proxies together; by default 80% of `max_connections`", least=1),

@@ -12,6 +12,7 @@ from tests.services.test_proxy_logins import make_topology
 from tests.topology.test_endpoint import HOST_LIST, ROUTED
 from tuchanka.api.checking import check_topology
 from tuchanka.base.errors import DeploymentError
+from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.service_health import list_checks
 from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.model import Difference, Plan
@@ -71,7 +72,10 @@ def test_a_rule_that_cannot_be_enforced_is_an_error_or_an_alarm_unless_accepted(
 
 @pytest.mark.parametrize(
     "line",
-    ["settings.auth_type = 'any'", "settings.query_timeout = 'soon'", "connections = 100", "unpooled_port = 5432"],
+    [
+        *("settings.auth_type = 'any'", "settings.query_timeout = 'soon'", "connections = 100"),
+        *("unpooled_port = 5432", "read_port = 5632", "max_read_lag = '1s'"),
+    ],
 )
 def test_a_key_that_would_break_the_proxy_is_an_error(line: str):
     assert {*list_errors(make_topology([], NETWORKS, more=f", {line}"))} == {f"proxy.{line.split(maxsplit=1)[0]}"}
@@ -219,6 +223,28 @@ def test_an_own_pool_is_changed_in_place():
         parse(f'{ROUTED}databases.orders = {{ owner = "app"{keys} }}', "t") for keys in ("", ", pool_size = 5")
     )
     assert list_steps(was, now)[:2] == ["change services proxy1", "change services proxy2"]
+
+
+def test_a_read_port_is_added_in_place_and_removed_only_with_prune():
+    plain, reading = (make_topology([], NETWORKS, more=more) for more in ("", ", read_port = 5732"))
+    assert list_steps(plain, reading)[:2] == ["change services proxy1", "change services proxy2"]
+    with raises_code(DeploymentError, "needs-prune", "5732"):
+        list_steps(reading, plain)
+
+
+@pytest.mark.parametrize("keys", ["", ", read_port = 5732"])
+def test_a_replica_is_opened_to_the_proxies_only_for_a_read_port_and_without_a_delay(keys: str):
+    replicas = "".join(
+        f'[clusters.main.replicas.{name}]\naddress = "10.9.0.{number}"\nsite = "dc3"\n{delay}\n'
+        for number, name, delay in ((1, "far", ""), (2, "late", 'delay = "1h"'))
+    )
+    text = ROUTED.replace('"transaction" }', f'"transaction"{keys} }}')
+    topology = parse(f'{text}{replicas}[archive]\nhost = "witness"\n', "t")
+    haproxy = machine_files(topology, "proxy1")["/etc/tuchanka/proxy/shop/haproxy.cfg"].content
+    for name, is_opened in (("far", bool(keys)), ("late", False)):
+        (port,) = (port for port in list_ports(topology, name) if port.program == "PostgreSQL")
+        has_rules = "192.168.71.21/32 reject" in machine_files(topology, name)[RULES].content
+        assert ("proxy1" in port.callers, has_rules, f"server {name} " in haproxy) == 3 * (is_opened,)
 
 
 @pytest.mark.parametrize("pooling", ["none", "transaction"])

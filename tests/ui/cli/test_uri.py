@@ -212,3 +212,17 @@ def test_a_login_that_every_rule_refuses_gets_no_address(
     output = capsys.readouterr()
     assert (status, bool(output.out)) == (0 if is_printed else 2, is_printed)
     assert is_printed or user in check_json_error(output.err, "invalid-input")
+
+
+@pytest.mark.parametrize(
+    ("keys", "place"),
+    [("", (PROXIES, "5732", None)), (DECLARED, ("192.168.72.12,192.168.71.11", "5432", "prefer-standby"))],
+    ids=["admitted", "refused"],
+)
+def test_reads_go_to_the_read_port_if_it_admits_the_role(
+    capsys: pytest.CaptureFixture[str], tmp_path: Path, keys: str, place: tuple[str, ...]
+):
+    (tmp_path / "t.toml").write_text(ROUTED.replace("pooling =", "read_port = 5732, pooling =") + keys)
+    assert main(["--topology", str(tmp_path / "t.toml"), "uri", "shop", "--json", "--user=app", "--read"]) == 0
+    printed = conninfo_to_dict(json.loads(capsys.readouterr().out)["libpq"])
+    assert (printed["host"], printed["port"][:4], printed.get("target_session_attrs")) == place

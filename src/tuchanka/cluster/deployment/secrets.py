@@ -29,7 +29,7 @@ from tuchanka.services.base import (
     TLS_KEY,
 )
 from tuchanka.services.tls import patroni_cluster_of
-from tuchanka.topology.endpoint import list_proxied, list_proxy_hosts
+from tuchanka.topology.endpoint import has_read_replicas, list_proxied, list_proxy_hosts
 from tuchanka.topology.instance import Vip
 from tuchanka.topology.links import list_addresses
 from tuchanka.topology.types import AnyMachine, Cluster, Topology
@@ -212,9 +212,11 @@ def certificate_files(folder: StateFolder, topology: Topology, machine: AnyMachi
     has_postgres = topology.is_node(machine.name) or topology.is_replica(machine.name)
     if folder.in_memory is None and not file.exists():
         vips = [vip for cluster in topology.clusters for instance in cluster.instances for vip in instance.vips]
-        # HAProxy passes TLS on, so its clients verify the proxy's name in the node's certificate.
+        # HAProxy passes TLS on, so its clients verify the proxy's name in the server's certificate.
         proxies = [host for host in list_proxy_hosts(topology) if host != machine]
-        named: list[AnyMachine | Vip] = [machine, *vips, *proxies] if topology.is_node(machine.name) else [machine]
+        is_read = topology.is_replica(machine.name) and has_read_replicas(topology.find_replica(machine.name)[0])
+        is_behind_proxies = topology.is_node(machine.name) or is_read
+        named: list[AnyMachine | Vip] = [machine, *vips, *proxies] if is_behind_proxies else [machine]
         hosts = _list_hosts(topology, named)
         if has_postgres or machine in list_proxy_hosts(topology):
             hosts.append("localhost")  # node-postgres 8.8 verifies this name in place of an IP address

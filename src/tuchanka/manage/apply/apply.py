@@ -44,7 +44,7 @@ from tuchanka.manage.procedure.record import end_stopping_changes
 from tuchanka.manage.procedure.tasks import Act, Procedure, Task, carry_out
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.topology.differ import differences
-from tuchanka.topology.endpoint import list_proxy_hosts
+from tuchanka.topology.endpoint import has_read_replicas, list_proxy_hosts
 from tuchanka.topology.instance import Vip
 from tuchanka.topology.links import list_rewired
 from tuchanka.topology.types import AnyMachine, Topology
@@ -286,10 +286,11 @@ async def _certify_new_names(context: Context) -> None:
             await renewal.complete(deployment, cluster, context.progress)
 
 
-def _collect_endpoints(topology: Topology) -> set[Vip | AnyMachine]:
-    """Return the VIPs and the proxies, whose names are in the nodes' certificates."""
+def _collect_endpoints(topology: Topology) -> set[Vip | AnyMachine | str]:
+    """Return the VIPs and the proxies, which certificates name, and the clusters whose replicas need those names."""
     vips = {vip for cluster in topology.clusters for instance in cluster.instances for vip in instance.vips}
-    return {*vips, *list_proxy_hosts(topology)}
+    reading = (cluster.name for cluster in topology.clusters if has_read_replicas(cluster))
+    return {*vips, *list_proxy_hosts(topology), *reading}
 
 
 async def _stamp_current_machines(deployment: Deployment, plan: Plan) -> Plan:

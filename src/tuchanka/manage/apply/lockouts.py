@@ -106,6 +106,8 @@ class _ClientSearch:
             address = find_client_address(self.applied.machine(proxy))
             admitted = find_proxy_rules(topology, instance).passing
             ports = {unpooled_port} if running.proxy and running.proxy.is_pooled else {port, unpooled_port}
+            if running.proxy and running.proxy.read_port:
+                ports.add(running.proxy.read_port)
             for bound, listening in product(filter(None, (address, running.proxy and running.proxy.vip)), ports):
                 done = await machine.run(["ss", "-Htn", "state", "established", "src", f"{bound}:{listening}"])
                 peers = {ip_address(line.split()[-1].rpartition(":")[0]) for line in done.stdout.splitlines()}

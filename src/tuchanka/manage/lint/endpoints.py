@@ -24,6 +24,8 @@ from tuchanka.topology.network import PROXY, Proxy
 from tuchanka.topology.remarks import instance_key
 from tuchanka.topology.types import Cluster, Topology
 
+LEAST_READ_LAG_S = 2
+
 
 def subnets_fit(topology: Topology) -> Iterator[Problem]:
     """Report overlapping subnets, VIPs that would cross a router, and network keys that can't work as written."""
@@ -115,6 +117,9 @@ def _lint_proxy(topology: Topology, instance: Instance, proxy: Proxy, key: str) 
     yield from (Problem(f"{key}.accept_networks", breach, BREACH_HINT) for breach in rules.breaches)
     hint = "let these clients connect to the nodes, or see docs/applications.md#access-rules-of-proxies"
     yield from (Problem(key, refusal, hint, "warning") for refusal in rules.refusals)
+    if proxy.read_lag_s < LEAST_READ_LAG_S:
+        what = "is shorter than the proxies need to compare the copies"
+        yield Problem(f"{key}.max_read_lag", what, f"use at least {LEAST_READ_LAG_S}s")
     if proxy.is_pooled:
         yield from _check_pooler(instance, proxy, key)
     elif proxy.settings or proxy.tls_files or proxy.connections:

@@ -73,10 +73,13 @@ def resume_clients(console: Session) -> bool:
     return tell_pgbouncer(console, "RESUME") or is_answering(console)
 
 
-def try_login(names: ProxyNames, address: str, port: int) -> str:
+def try_login(names: ProxyNames, settings: Settings, port: int) -> str:
     """Log in as a client does and run a query; return the error, or nothing."""
-    target = f"host={address} port={port} user={CHECK_ROLE} dbname=postgres passfile={names.find_config('pgpass')}"
-    psql = ["psql", "-XAtqw", f"{target} gssencmode=disable", "-c", f"{FOR_TRANSACTION}select pg_is_in_recovery()"]
+    passfile = names.find_config("pgpass")
+    target = f"host={settings.address} port={port} user={CHECK_ROLE} dbname=postgres passfile={passfile}"
+    isolation = "set transaction isolation level read committed; "  # a standby refuses serializable
+    query = f"{isolation}{FOR_TRANSACTION}select pg_is_in_recovery()"
+    psql = ["psql", "-XAtqw", f"{target} gssencmode=disable", "-c", query]
     try:
         done = subprocess.run(
             psql, capture_output=True, encoding="utf-8", errors="replace", timeout=LOGIN_S, check=False
@@ -85,7 +88,7 @@ def try_login(names: ProxyNames, address: str, port: int) -> str:
         return f"no answer within {LOGIN_S:g} s"
     if done.returncode:
         return done.stderr.partition("\n")[0].split(" failed: ", 1)[-1] or f"psql ended with {done.returncode}"
-    return "" if done.stdout.strip() == "f" else "the server is a standby"
+    return "" if done.stdout.strip() == "f" or port == settings.read_port else "the server is a standby"
 
 
 def is_confirmed_soon(names: ProxyNames) -> bool:
@@ -109,9 +112,8 @@ def find_problems(names: ProxyNames, settings: Settings, console: Session) -> li
         problems.append(f"PgBouncer does not answer: see 'systemctl status {names.pgbouncer}'")
     if problems or Path(names.pause_mark).exists():
         return problems
-    ports = (settings.port, settings.unpooled_port)
     with ThreadPoolExecutor() as pool:
-        errors = zip(ports, pool.map(partial(try_login, names, settings.address), ports), strict=True)
+        errors = zip(settings.ports, pool.map(partial(try_login, names, settings), settings.ports), strict=True)
     problems = [f"a login and a query on port {port} fail: {error}" for port, error in errors if error]
     if not is_confirmed_soon(names):
         problems.append("no role check confirms the primary, so clients are sent to the last primary")
@@ -150,7 +152,7 @@ def run_drain_verb(names: ProxyNames, settings: Settings, verb: str) -> str:
     ``drain`` is for all ports, and ``stop`` for PgBouncer's port. ``release`` then moves the VIP to another node, and
     ``admit`` ends the drain.
     """
-    ports = (settings.port, settings.unpooled_port)
+    ports = settings.ports
     if verb == "admit":
         Path(names.release_mark).unlink(missing_ok=True)
         hold_connections(names, settings, ())

@@ -17,8 +17,8 @@ ANSWER_S = 2.0
 NO_NODE = "-"
 SESSIONS = "to:"
 """The prefix of the backend that has a node's sessions."""
-POOLER = "for:pgbouncer"
-"""The backend of PgBouncer's connections, in which a weight chooses the node."""
+POOLER, READERS = "for:pgbouncer", "for:readers"
+"""The backends of PgBouncer's connections and of the read port, in which weights choose the servers."""
 
 
 class Answer(StrEnum):

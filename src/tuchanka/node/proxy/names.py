@@ -6,6 +6,8 @@ CONTROL = "/usr/lib/tuchanka/proxy"
 """The program ``control.py``."""
 LOOKUP_ROLE, CHECK_ROLE = "pgbouncer_lookup", "tuchanka_proxy_check"
 """The role with which PgBouncer looks up passwords, and the role that tests a login through the proxy."""
+READ_PROXIES = "tuchanka.read_proxies"
+"""The parameter of a replica with the addresses of the proxies for which it has access rules."""
 CHECK_EVERY_S, CHECK_S = 0.1, 1.0
 """HAProxy's interval between role checks, and the time for an answer."""
 PRIMARY_CHECK_EVERY_S = 0.3
@@ -21,7 +23,8 @@ class Settings:
 
     A proxy ends its sessions when it has not reached a primary for ``silence_s``. Planned work waits ``pause_s``
     for a transaction. ``vip`` is the proxies' VIP, if this machine can have it. ``pool_sizes`` has the databases with
-    their own size.
+    their own size. ``read_port`` is 0 if there is none. It leads to the nodes and ``replicas``, for which
+    ``streams`` has the application names of their WAL receivers.
     """
 
     address: str
@@ -36,6 +39,15 @@ class Settings:
     pause_s: int = 5
     vip: str = ""
     pool_sizes: dict[str, int] = field(default_factory=dict)
+    read_port: int = 0
+    read_lag_s: float = 0
+    replicas: dict[str, str] = field(default_factory=dict)
+    streams: dict[str, str] = field(default_factory=dict)
+
+    @property
+    def ports(self) -> tuple[int, ...]:
+        """All ports for clients."""
+        return tuple(filter(None, (self.port, self.unpooled_port, self.read_port)))
 
 
 @dataclass(frozen=True, slots=True)

@@ -31,6 +31,7 @@ from tuchanka.node.proxy.haproxy import (
 from tuchanka.node.proxy.holding import PoolerHold
 from tuchanka.node.proxy.names import CHECK_EVERY_S, CHECK_S, NFT_S, PRIMARY_CHECK_EVERY_S, ProxyNames, Settings
 from tuchanka.node.proxy.pools import PoolLimiter
+from tuchanka.node.proxy.reads import ReadBalancer
 from tuchanka.node.session import Session
 from tuchanka.node.systemd import notify_systemd
 
@@ -73,7 +74,7 @@ def refuse_ports(names: ProxyNames, address: str, ports: Collection[int]) -> Non
 def prepare_route(names: ProxyNames, settings: Settings) -> None:
     """After a boot, refuse connections and create a route to no node, until a primary is found."""
     if not Path(names.route).exists():
-        refuse_ports(names, settings.address, (settings.port, settings.unpooled_port))
+        refuse_ports(names, settings.address, settings.ports)
         write_route(names, NO_NODE)
 
 
@@ -131,6 +132,7 @@ class Watch:
     def __init__(self, names: ProxyNames, settings: Settings, console: Session) -> None:
         self._names, self._settings, self._console = names, settings, console
         self._probe, self.hold = PortProbe(), PoolerHold(names)
+        self._balancer = ReadBalancer(names, settings) if settings.read_port else None
         self._answered_at = self._reached_at = self._refused_at = self._looked_at = time.monotonic()
         self._refused: set[int] | None = None
         self._has_given_up = False
@@ -149,9 +151,9 @@ class Watch:
         if self._is_reached(worker, route):
             self._reached_at, self._has_given_up = now, False
         silent_s = now - self._reached_at
-        self._set_refusal(
-            find_objection(worker, route) or (f"{route} is unreachable" if silent_s > UNREACHABLE_S else "")
-        )
+        reason = find_objection(worker, route) or (f"{route} is unreachable" if silent_s > UNREACHABLE_S else "")
+        can_read = self._balancer is not None and self._balancer.steer(worker, None if reason else route)
+        self._set_refusal(reason, can_read=can_read)
         if silent_s > self._settings.silence_s and not self._has_given_up and not self._is_paused():
             self._give_up_sessions(worker)
         return worker.is_settled
@@ -203,10 +205,15 @@ class Watch:
             self._console.ask("SHUTDOWN")  # it exits without an answer, and systemd starts it again
         self._has_given_up = True
 
-    def _set_refusal(self, reason: str) -> None:
-        """Refuse new connections for a ``reason``, or accept them if it is empty. A paused port stays open."""
+    def _set_refusal(self, reason: str, *, can_read: bool = False) -> None:
+        """Refuse new connections for a ``reason``, or accept them if it is empty.
+
+        A paused port stays open, and so does the read port if it has a server (``can_read``).
+        """
         settings, now = self._settings, time.monotonic()
-        ports = {settings.port, settings.unpooled_port} if reason else set()
+        ports = {*settings.ports} if reason else set()
+        if can_read:
+            ports.discard(settings.read_port)
         if reason and self._is_paused() and settings.port not in (self._refused or ()):
             ports.remove(settings.port)
         if ports != self._refused:

@@ -21,7 +21,13 @@ from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.services.node_package import render_program
 from tuchanka.services.scram import verifier
 from tuchanka.services.templating import fill
-from tuchanka.topology.endpoint import find_endpoint, list_proxied, list_proxy_hosts, list_proxy_ports
+from tuchanka.topology.endpoint import (
+    find_endpoint,
+    find_read_endpoint,
+    list_proxied,
+    list_proxy_hosts,
+    list_proxy_ports,
+)
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.network import PROXY
 from tuchanka.topology.remarks import instance_key
@@ -139,7 +145,7 @@ class ProxyService(Service):
         return {path: file for instance in proxied for path, file in render_password_files(instance, secrets).items()}
 
     def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
-        """Yield both ports of each instance. With pooling, HAProxy has the first port on 127.0.0.1."""
+        """Yield the ports of each instance. With pooling, HAProxy has the first port on 127.0.0.1."""
         for instance in list_proxied(topology, machine):
             port, unpooled = list_proxy_ports(topology, instance)
             networks, name = list_admitted_networks(topology, instance), instance.name
@@ -147,6 +153,8 @@ class ProxyService(Service):
             bind: Literal["any", "address"] = "any" if is_pooled(instance) else "address"
             yield Port(port, "the proxy", (), networks, f"{key}.port", name, bind=bind)
             yield Port(unpooled, "the unpooled proxy", (), networks, f"{key}.unpooled_port", name, bind="address")
+            if reading := find_read_endpoint(topology, instance):
+                yield Port(reading.port, "the read port", (), networks, f"{key}.read_port", name, bind="address")
 
     def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
         """Yield the user's certificates and keys, and the proxies' runtime files."""

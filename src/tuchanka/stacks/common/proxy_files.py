@@ -6,7 +6,7 @@ from dataclasses import asdict
 from tuchanka.base.files import File
 from tuchanka.base.system_paths import FAMILY_PATHS
 from tuchanka.cluster.contract.blueprint import blueprint_of
-from tuchanka.node.proxy.haproxy import POOLER, Answer
+from tuchanka.node.proxy.haproxy import POOLER, READERS, Answer
 from tuchanka.node.proxy.names import (
     CHECK_EVERY_S,
     CHECK_ROLE,
@@ -17,6 +17,7 @@ from tuchanka.node.proxy.names import (
     ProxyNames,
     Settings,
 )
+from tuchanka.node.slots.rules import name_replica
 from tuchanka.postgres.proxy_access import find_heartbeat_source, find_proxy_rules
 from tuchanka.postgres.proxy_settings import (
     LOGIN_WAIT_S,
@@ -30,7 +31,7 @@ from tuchanka.postgres.proxy_settings import (
 from tuchanka.services.base import LAB_CA, PATRONI_CA_OF, TLS_CERTIFICATE, TLS_KEY
 from tuchanka.services.proxy.service import PACKAGE, UNITS, locate_tls_file
 from tuchanka.services.templating import fill
-from tuchanka.topology.endpoint import list_proxied, list_proxy_ports
+from tuchanka.topology.endpoint import list_proxied, list_proxy_ports, list_read_replicas
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import find_client_address
 from tuchanka.topology.network import ROLE_CHECK_OFFSET, Proxy
@@ -60,6 +61,7 @@ def _render_instance(topology: Topology, machine: str, instance: Instance, proxy
     """Return path → configuration and systemd units of one instance's HAProxy, and of PgBouncer if it is pooled."""
     cluster, names = topology.cluster_with_instance(instance.name), ProxyNames(instance.name)
     of_pgbouncer = derive_settings(instance, proxy)
+    replicas = {replica.name: str(replica.address) for replica in list_read_replicas(cluster, instance)}
     settings = Settings(
         str(find_client_address(topology.machine(machine))),
         *list_proxy_ports(topology, instance),
@@ -72,6 +74,10 @@ def _render_instance(topology: Topology, machine: str, instance: Instance, proxy
         pause_s=proxy.pause_s,
         vip=str(proxy.vip) if proxy.vip and topology.is_node(machine) else "",
         pool_sizes=list_pool_sizes(instance),
+        read_port=proxy.read_port or 0,
+        read_lag_s=proxy.read_lag_s,
+        replicas=replicas,
+        streams={node: node for node in instance.nodes} | {name: name_replica(name) for name in replicas},
     )
     tls = {"certificate_file": TLS_CERTIFICATE, "key_file": TLS_KEY, "ca_file": LAB_CA}
     values = asdict(settings) | {
@@ -83,6 +89,7 @@ def _render_instance(topology: Topology, machine: str, instance: Instance, proxy
         "system": FAMILY_PATHS[topology.family],
         "answers": Answer,
         "pooler": POOLER,
+        "readers": READERS,
         "login_wait_s": LOGIN_WAIT_S,
         "rules": find_proxy_rules(topology, instance),
         "heartbeat_source": find_heartbeat_source(topology, instance, machine),

@@ -26,6 +26,7 @@ from tuchanka.topology.endpoint import (
     Endpoint,
     find_direct_endpoint,
     find_endpoint,
+    find_read_endpoint,
     find_unpooled_endpoint,
     list_nodes,
 )
@@ -81,7 +82,7 @@ def uri(
     bypass, bypass_remark = access.choose_endpoint(without_pooler)
     endpoint, remark = bypass, bypass_remark
     if read := read or bool(replica):
-        endpoint, remark = _find_standby_endpoint(topology, chosen, replica), ""
+        endpoint, remark = _choose_read_endpoint(access, replica)
     elif not unpooled:
         endpoint, remark = access.choose_endpoint((find_endpoint(topology, chosen), *without_pooler))
     state = _open_state(call_of(context), topology)
@@ -128,16 +129,21 @@ def uri(
         typer.echo(line, err=True)
 
 
-def _find_standby_endpoint(topology: Topology, instance: DeployedInstance, replica: str | None) -> Endpoint:
-    """Return where clients reach a standby without a proxy: the named replica, a standby VIP, or else the nodes."""
+def _choose_read_endpoint(access: ClientAccess, replica: str | None) -> tuple[Endpoint, str]:
+    """Return the named replica, the read port, a standby VIP or else the nodes; and a line about refused networks."""
+    topology, instance = access.topology, access.instance
     if replica:
         _, host = replace(topology, clusters=(topology.cluster_with_instance(instance.name),)).find_replica(replica)
-        return Endpoint("hosts", (host,), instance.port)
+        return Endpoint("hosts", (host,), instance.port), ""
+    direct = Endpoint("hosts", list_nodes(topology, instance).hosts[::-1], instance.port)
     if instance.standby_vips:
-        return Endpoint("vip", instance.standby_vips[:1], instance.port)
-    if instance.has_vip:
-        raise InputError("has no standby VIP", where=instance.name, hint="omit --read, or add standby_vips")
-    return Endpoint("hosts", list_nodes(topology, instance).hosts[::-1], instance.port)
+        direct = Endpoint("vip", instance.standby_vips[:1], instance.port)
+    if balanced := find_read_endpoint(topology, instance):
+        return access.choose_endpoint((balanced, direct))
+    if instance.has_vip and not instance.standby_vips:
+        hint = "omit --read, or add standby_vips or proxy.read_port"
+        raise InputError("has no standby VIP", where=instance.name, hint=hint)
+    return direct, ""
 
 
 def _advise_on_login(instance: DeployedInstance, role: str) -> str:

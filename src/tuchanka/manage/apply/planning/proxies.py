@@ -28,13 +28,15 @@ def list_removed_endpoints(applied: Topology, desired: Topology, uncreated: Coll
     for name, old in map_instances(applied, uncreated).items():
         if not old.proxy or name not in staying:
             continue
-        if not staying[name].proxy:
+        if not (proxy := staying[name].proxy):
             yield f"the proxies of {name}"
             continue
         if old.proxy_vip not in {None, staying[name].proxy_vip}:
             yield f"the proxies' VIP {old.proxy.vip}"
         ports = zip(list_proxy_ports(applied, old), list_proxy_ports(desired, staying[name]), strict=True)
         yield from (f"port {before} of the proxies" for before, after in ports if before != after)
+        if old.proxy.read_port not in {None, proxy.read_port}:
+            yield f"port {old.proxy.read_port} of the proxies"
     yield from (machine.name for machine in applied.services if not desired.has_machine(machine.name))
 
 

@@ -1,0 +1,162 @@
+"""Where the read port leads its clients, with a real primary, a standby and a replica."""
+
+import re
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+
+import pytest
+
+from tests.patience import HANGS_S, until
+from tests.services.proxy_bed import IP, NODES, PROXY, Database, ProxyBed, can_query, connect, drop_packets, is_open
+from tests.services.test_haproxy import WHERE, ask_all, vary
+from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.cluster.deployment.secrets import certificate_files
+from tuchanka.node.proxy import control
+from tuchanka.node.proxy.haproxy import READERS
+from tuchanka.node.proxy.names import READ_PROXIES
+from tuchanka.node.slots.rules import name_replica
+
+pytestmark = pytest.mark.slow
+
+READ, CONFIG = 5732, "/etc/postgresql/17/shop"
+COPIES = {"pg2": NODES["pg2"], "far": "192.168.73.30"}
+TOPOLOGY = vary(
+    f'read_port = {READ}, max_read_lag = "3s"',
+    f'[clusters.main.replicas.far]\naddress = "{COPIES["far"]}"\nsite = "dc3"\n',
+)
+Copies = dict[str, Database]
+
+
+def follow(bed: ProxyBed, copy: Database, name: str) -> None:
+    """Have the copy stream from the primary, and take the proxy's parameter from its rendered configuration."""
+    stream = name if name in NODES else name_replica(name)
+    rendered = machine_files(TOPOLOGY, name)[f"{CONFIG}/postgresql.conf"].content
+    copy.sql(
+        f"alter system set primary_conninfo = 'host={bed.folder} application_name={stream}'",
+        "select pg_wal_replay_resume()",
+    )
+    (copy.data / "proxies.conf").write_text("".join(re.findall(rf"{READ_PROXIES} = .*", rendered)))
+    copy.reload()
+
+
+def create_copy(bed: ProxyBed, name: str) -> Database:
+    """Start a standby with the machine's rendered pg_hba.conf and its certificate."""
+    (bed.folder / name).mkdir()
+    copy = Database(bed.folder / name, bed.server.programs)
+    copy.addresses = (COPIES[name],)
+    backup = [copy.programs / "pg_basebackup", "-RN", "-cfast", "-h", bed.folder, "-D", copy.data]
+    subprocess.run([*backup, "-U", "postgres", "-w"], check=True, cwd="/", **copy.account)
+    rules = machine_files(TOPOLOGY, name)[f"{CONFIG}/pg_hba.conf"].content
+    (copy.data / "pg_hba.conf").write_text(f"local all postgres trust\n{rules}")
+    with (copy.data / "postgresql.conf").open("a") as settings:
+        settings.write("include_if_exists 'proxies.conf'\n")
+    certificate_files(bed.state, TOPOLOGY, TOPOLOGY.machine(name))
+    for kind, file in (("pem", "server.crt"), ("key", "server.key")):
+        shutil.chown(shutil.copy(bed.state.secrets / f"{name}.{kind}", copy.data / file), "postgres")
+    bed.stack.callback(copy.stop)
+    copy.start()
+    subprocess.run([IP, "route", "replace", "local", COPIES[name], "dev", "lo", "src", PROXY], check=True)
+    return copy
+
+
+@pytest.fixture(scope="module")
+def all_copies(bed: ProxyBed) -> Copies:
+    bed.start(TOPOLOGY, silence_s=HANGS_S)
+    bed.server.stop()
+    bed.server.addresses = (NODES["pg1"],)
+    bed.server.start()
+    bed.come_from(PROXY)
+    bed.server.sql("alter role tuchanka_proxy_check set default_transaction_isolation = serializable")
+    return {name: create_copy(bed, name) for name in COPIES}
+
+
+@pytest.fixture
+def copies(bed: ProxyBed, all_copies: Copies) -> Iterator[Copies]:
+    for name, copy in all_copies.items():
+        follow(bed, copy, name)
+    wait_for_servers(bed, "pg2", "far")
+    yield all_copies
+    assert bed.is_running()
+
+
+def wait_for_servers(bed: ProxyBed, *servers: str) -> None:
+    wanted = {(READERS, server) for server in servers}
+    until(lambda: {entry for entry in bed.look().weighted if entry[0] == READERS} == wanted, f"reads on {servers}")
+
+
+def list_reached() -> list[str]:
+    """Return the servers of four simultaneous connections."""
+    with ExitStack() as stack:
+        sessions = [stack.enter_context(connect(READ)) for _ in range(4)]
+        return sorted(session.execute(WHERE).fetchone()[0] for session in sessions)
+
+
+def write(bed: ProxyBed) -> None:
+    bed.server.sql("create table written (); drop table written")
+
+
+@pytest.mark.usefixtures("copies")
+def test_connections_are_spread_and_verify_the_proxys_name_on_each_copy(
+    bed: ProxyBed, monkeypatch: pytest.MonkeyPatch
+):
+    verified = {"sslmode": "verify-full", "sslrootcert": f"{bed.folder}/etc/tuchanka/ca.pem"}
+    with ExitStack() as stack:
+        assert ask_all([stack.enter_context(connect(READ, **verified)) for _ in range(4)]) == {*COPIES.values()}
+    monkeypatch.setattr(control, "LOGIN_S", HANGS_S)
+    until(lambda: not bed.find_problems(), "a healthy proxy")
+
+
+def test_a_copy_that_is_behind_keeps_its_sessions_and_the_primary_is_the_last_resort(bed: ProxyBed, copies: Copies):
+    with ExitStack() as stack:
+        sessions = [stack.enter_context(connect(READ)).execute("begin").connection for _ in range(4)]
+        copies["far"].sql("select pg_wal_replay_pause()")
+        write(bed)
+        wait_for_servers(bed, "pg2")
+        assert list_reached() == 4 * [COPIES["pg2"]]
+        copies["pg2"].sql("alter system set primary_conninfo = ''")  # it has replayed all that it has received
+        copies["pg2"].reload()
+        wait_for_servers(bed, "pg1")
+        assert (list_reached(), ask_all(sessions)) == (4 * [NODES["pg1"]], {*COPIES.values()})
+
+
+def test_a_replica_without_rules_for_this_proxy_gets_no_connection(bed: ProxyBed, copies: Copies):
+    (copies["far"].data / "proxies.conf").write_text("")
+    copies["far"].reload()
+    wait_for_servers(bed, "pg2")
+
+
+@pytest.mark.parametrize("fault", ["drop", "reject with tcp reset"])
+@pytest.mark.usefixtures("copies")
+def test_no_connection_fails_when_a_copy_is_lost(bed: ProxyBed, fault: str):
+    with drop_packets(f"ip daddr {COPIES['far']}", fault):
+        assert list_reached() == 4 * [COPIES["pg2"]]
+        wait_for_servers(bed, "pg2")
+
+
+@pytest.mark.usefixtures("copies")
+def test_a_proxy_that_cannot_ask_the_primary_stops_admitting_readers(bed: ProxyBed):
+    with closing(connect(READ)) as session, drop_packets(f"ip daddr {NODES['pg1']}"):
+        until(lambda: not is_open(READ), "the refusal")
+        assert ask_all([session]) <= {*COPIES.values()}
+    until(lambda: can_query(READ), "the readers' return")
+
+
+@pytest.mark.usefixtures("copies")
+def test_a_reload_ends_no_session_and_fails_no_login(bed: ProxyBed):
+    with connect(READ) as session:
+        bed.reload()
+        bed.restart_watch()
+        assert can_query(READ)
+        assert ask_all([session]) <= {*COPIES.values()}
+
+
+@pytest.mark.usefixtures("copies")
+def test_no_copy_admits_a_login_that_the_primary_refuses(bed: ProxyBed):
+    for login in ({"user": "postgres"}, {"sslmode": "disable"}):
+        assert not any(can_query(READ, **login) for _ in range(4))
+    bed.come_from("10.1.0.5")
+    is_admitted = can_query(READ)
+    bed.come_from(PROXY)
+    assert not is_admitted
