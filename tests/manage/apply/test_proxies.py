@@ -225,6 +225,11 @@ def test_an_own_pool_is_changed_in_place():
     assert list_steps(was, now)[:2] == ["change services proxy1", "change services proxy2"]
 
 
+def test_pooled_clients_wait_longer_than_patronis_lease():
+    topology = parse(ROUTED.replace("fencing = { commit_fence = true }", 'stack = "patroni"\npatroni.ttl = 40'), "t")
+    assert derive_silence_limit(topology, topology.clusters[0].instances[0]) >= 45
+
+
 def test_a_read_port_is_added_in_place_and_removed_only_with_prune():
     plain, reading = (make_topology([], NETWORKS, more=more) for more in ("", ", read_port = 5732"))
     assert list_steps(plain, reading)[:2] == ["change services proxy1", "change services proxy2"]

@@ -1,6 +1,7 @@
 """The configuration and the units of a machine's proxies. Pure."""
 
 import json
+import math
 from dataclasses import asdict
 
 from tuchanka.base.files import File
@@ -39,6 +40,8 @@ from tuchanka.topology.traits import StackName
 from tuchanka.topology.types import Topology
 
 LEAST_SILENCE_S = 25
+FAILOVER_MARGIN_S = 10
+"""Pooled clients wait this much longer than a failover is predicted to take."""
 
 
 def render_proxy_files(topology: Topology, machine: str, stack: StackName) -> dict[str, File]:
@@ -51,10 +54,14 @@ def render_proxy_files(topology: Topology, machine: str, stack: StackName) -> di
 
 
 def derive_silence_limit(topology: Topology, instance: Instance) -> int:
-    """Return the seconds after which the server has dropped a cut-off client, and a cut-off primary has stopped."""
+    """Return the seconds after which the server has dropped a cut-off client, and a failover has ended."""
     cluster, keepalives = topology.cluster_with_instance(instance.name), derive_keepalives(instance)
-    stopped_s = blueprint_of(cluster.stack).derive_client_timeout(topology, cluster).seconds or 0
-    return max(LEAST_SILENCE_S, stopped_s, keepalives["idle"] + keepalives["intvl"] * keepalives["cnt"])
+    blueprint = blueprint_of(cluster.stack)
+    stopped_s = blueprint.derive_client_timeout(topology, cluster).seconds or 0
+    sheets = blueprint.make_timing_sheets(topology, [cluster], {"power-off": "failover"})
+    failover_s = max((prediction.seconds for sheet in sheets for prediction in sheet.predicted.values()), default=0)
+    dropped_s = keepalives["idle"] + keepalives["intvl"] * keepalives["cnt"]
+    return max(LEAST_SILENCE_S, stopped_s, math.ceil(failover_s) + FAILOVER_MARGIN_S, dropped_s)
 
 
 def _render_instance(topology: Topology, machine: str, instance: Instance, proxy: Proxy) -> dict[str, File]:
