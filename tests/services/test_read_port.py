@@ -16,6 +16,7 @@ from tuchanka.cluster.deployment.secrets import certificate_files
 from tuchanka.node.proxy import control
 from tuchanka.node.proxy.haproxy import READERS
 from tuchanka.node.proxy.names import READ_PROXIES
+from tuchanka.node.replica.server import DIVERT_READERS
 from tuchanka.node.slots.rules import name_replica
 
 pytestmark = pytest.mark.slow
@@ -125,6 +126,15 @@ def test_a_replica_without_rules_for_this_proxy_gets_no_connection(bed: ProxyBed
     (copies["far"].data / "proxies.conf").write_text("")
     copies["far"].reload()
     wait_for_servers(bed, "pg2")
+
+
+def test_a_replica_that_is_about_to_restart_gets_no_connection(bed: ProxyBed, copies: Copies):
+    psql = [bed.server.programs / "psql", "-Xq", "-vON_ERROR_STOP=1", "-h", copies["far"].folder, "-U", "postgres"]
+    with subprocess.Popen(psql, stdin=subprocess.PIPE, text=True) as drain:
+        print(DIVERT_READERS, file=drain.stdin, flush=True)
+        wait_for_servers(bed, "pg2")
+    assert not drain.returncode
+    wait_for_servers(bed, "pg2", "far")
 
 
 @pytest.mark.parametrize("fault", ["drop", "reject with tcp reset"])

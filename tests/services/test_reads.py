@@ -78,7 +78,7 @@ def test_a_silent_copy_is_left_out_and_gets_a_new_login(proxy: FakeProxy, server
     look = start_watch(proxy)
     look(2)
     del servers.rows["pg2"]
-    look(reads.VALID_S + 0.5)
+    look(reads.READ_VALID_S + 0.5)
     assert list_chosen(proxy) == ["pg1"]
     look(reads.GIVE_UP_S + reads.RETRY_S)
     assert servers.logins == ["pg1", "pg2", "pg2"]

@@ -8,6 +8,10 @@ LOOKUP_ROLE, CHECK_ROLE = "pgbouncer_lookup", "tuchanka_proxy_check"
 """The role with which PgBouncer looks up passwords, and the role that tests a login through the proxy."""
 READ_PROXIES = "tuchanka.read_proxies"
 """The parameter of a replica with the addresses of the proxies for which it has access rules."""
+READ_VALID_S = 2.0
+"""How long a copy's answer counts for the read port."""
+REPLICA_DRAIN = "tuchanka-replica-drain"
+"""While a session of postgres has this application name, the proxies send no new readers to its server."""
 CHECK_EVERY_S, CHECK_S = 0.1, 1.0
 """HAProxy's interval between role checks, and the time for an answer."""
 PRIMARY_CHECK_EVERY_S = 0.3

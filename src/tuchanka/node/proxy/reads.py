@@ -13,18 +13,20 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tuchanka.node.proxy.haproxy import READERS, Worker, set_weights
-from tuchanka.node.proxy.names import CHECK_ROLE, READ_PROXIES, ProxyNames, Settings
+from tuchanka.node.proxy.names import CHECK_ROLE, READ_PROXIES, READ_VALID_S, REPLICA_DRAIN, ProxyNames, Settings
 from tuchanka.node.session import Session
 
 EVERY_S, RETRY_S = 0.5, 2.0
-VALID_S, GIVE_UP_S = 2.0, 5.0
-"""How long an answer counts, and how long a login with its query may take."""
+GIVE_UP_S = 5.0
+"""How long a login with its query may take."""
 STATE = f"""\
 set transaction isolation level read committed;
 select pg_is_in_recovery(),
   case when pg_is_in_recovery() then pg_last_wal_replay_lsn() else pg_current_wal_flush_lsn() end - '0/0',
   (select coalesce(json_object_agg(pid, application_name), '{{}}') from pg_stat_replication),
-  host(inet_client_addr()) = any (string_to_array(current_setting('{READ_PROXIES}', true), ','))"""  # noqa: S608
+  host(inet_client_addr()) = any (string_to_array(current_setting('{READ_PROXIES}', true), ','))
+    and not exists (select from pg_stat_activity where (usename, application_name) = ('postgres', '{REPLICA_DRAIN}'))
+"""  # noqa: S608
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,15 +34,15 @@ class ServerState:
     """A server's answer to ``STATE``, which was asked at the monotonic time ``asked_at``.
 
     ``position`` is the WAL that is flushed or replayed. ``streams`` are the application names of the WAL senders that
-    the previous answer had, too; a copy with another history connects only for a moment. ``has_proxy_rules`` is for
-    replicas, which may have been left out of an ``apply``.
+    the previous answer had, too; a copy with another history connects only for a moment. ``admits_readers`` is for
+    replicas, which may have been left out of an ``apply``, or be about to restart.
     """
 
     asked_at: float
     is_standby: bool
     position: int
     streams: frozenset[str] = frozenset()
-    has_proxy_rules: bool = True
+    admits_readers: bool = True
 
 
 def is_fresh(copy: ServerState, stream: str, of_primary: Iterable[ServerState]) -> bool:
@@ -73,7 +75,7 @@ class ServerProbe:
                 session.close()
                 self._session, self._state, self._senders = None, None, {}
                 self._began, self._due, self._is_sent = math.inf, now + RETRY_S, False
-        return self._state if self._state and now < self._state.asked_at + VALID_S else None
+        return self._state if self._state and now < self._state.asked_at + READ_VALID_S else None
 
     def _open_session(self) -> Session:
         """Return a session of the proxy's role with its current password; libpq may not read root's files."""
@@ -109,7 +111,7 @@ class ReadBalancer:
         fresh = [
             name
             for name, state in states.items()
-            if (name in settings.nodes or state.has_proxy_rules)
+            if (name in settings.nodes or state.admits_readers)
             and is_fresh(state, settings.streams[name], self._of_primary)
         ]
         chosen = fresh or ([primary] if primary else [])

@@ -11,6 +11,7 @@ from tuchanka.node.postgres.controldata import least_settings
 from tuchanka.node.postgres.long_work import wait_for_servers
 from tuchanka.node.postgres.psql import psql, skip_to_json
 from tuchanka.node.postgres.streaming import STREAMS
+from tuchanka.node.proxy.names import READ_PROXIES, READ_VALID_S, REPLICA_DRAIN
 from tuchanka.node.replica import files
 from tuchanka.node.restore.node_state import TITLE, KeptInstance
 
@@ -26,6 +27,17 @@ select json_build_object(
  'needs_restart', exists (select from pg_settings where pending_restart and source <> 'command line'))
 """  # noqa: S608 - constants
 DRAIN_S = 60
+DIVERT_READERS = f"""
+set application_name = '{REPLICA_DRAIN}';
+do $divert$ begin
+ while current_setting('{READ_PROXIES}', true) <> ''
+  and clock_timestamp() < statement_timestamp() + interval '{READ_VALID_S + 1} s' loop
+  commit;
+  perform pg_sleep(0.05);
+ end loop;
+end $divert$;
+"""
+"""Waits until no proxy's read port leads new connections to this server."""
 # A smart shutdown refuses new logins, and waits for the sessions. It goes on if the caller is killed.
 # Each commit releases the snapshot, which would be in conflict with the replay, and renews pg_stat_activity.
 DRAIN = """
@@ -103,11 +115,12 @@ async def start_server(machine: Runner, kept: KeptInstance, unit: str = files.SE
 
 
 async def drain_server(machine: Runner, kept: KeptInstance, seconds: int = DRAIN_S) -> None:
-    """Begin a shutdown: refuse new logins, and end each session after its transaction, or after ``seconds``.
+    """Begin a shutdown: divert new readers, then refuse logins, and end each session after its transaction.
 
-    A server that gives no answer has no clients to spare. Call ``stop_server`` afterwards in either case.
+    Transactions get ``seconds``. A server that gives no answer has no clients to spare. Call ``stop_server``
+    afterwards in either case.
     """
-    paths, statements = kept.paths, DRAIN.format(seconds=seconds)
+    paths, statements = kept.paths, DIVERT_READERS + DRAIN.format(seconds=seconds)
     await psql(
         machine,
         kept.port,
