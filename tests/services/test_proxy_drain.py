@@ -5,6 +5,7 @@ import socket
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
 from dataclasses import replace
 
 import psycopg
@@ -12,6 +13,8 @@ import pytest
 
 from tests.patience import HANGS_S, until
 from tests.services.proxy_bed import NODES, POOLED, PORTS, PROXY, UNPOOLED, ProxyBed, can_query, connect, is_open
+from tests.services.test_haproxy import vary
+from tests.services.test_pools import declare
 from tuchanka.cluster.proxy_drain import CLOSE_IDLE, COUNT_LONG, SESSIONS, parse_sessions
 from tuchanka.node.proxy import control, drain
 
@@ -62,6 +65,28 @@ def test_clients_that_are_never_idle_are_closed_before_a_transaction(proxy: Prox
         failed = pool.map(work, [connect(POOLED) for _ in range(4)])
         assert not run_verb(proxy, "drain")
         assert [*failed] == 4 * ["begin"]
+
+
+def test_clients_with_session_pooling_are_closed_after_their_transactions(proxy: ProxyBed):
+    proxy.start(declare(', pooling = "session"', "pool_size = 5"))
+    with ExitStack() as stack:
+        unused, idle, busy = (stack.enter_context(closing(connect(POOLED, dbname="shop"))) for _ in range(3))
+        idle.execute("select")
+        busy.execute("begin")
+        draining = stack.enter_context(ThreadPoolExecutor()).submit(run_verb, proxy, "drain")
+        until(lambda: is_closed(unused) and is_closed(idle), "the end of the idle sessions")
+        assert busy.execute("commit").statusmessage == "COMMIT"
+        assert not draining.result()
+        until(lambda: is_closed(busy), "the end of the other session")
+    run_verb(proxy, "admit")
+    assert can_query(POOLED, dbname="shop")
+
+
+def test_a_drain_holds_back_new_readers(proxy: ProxyBed):
+    proxy.start(vary("read_port = 5732"))
+    until(lambda: is_open(5732), "the read port")
+    assert not run_verb(proxy, "drain")
+    assert not is_open(5732)
 
 
 def test_a_long_transaction_fails_the_drain_and_survives(proxy: ProxyBed):

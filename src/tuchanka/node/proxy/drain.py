@@ -19,6 +19,8 @@ LEAVE_S = 0.4
 """A client that has just connected gets this long to begin its transaction."""
 IDLE_S = 0.7
 """Then clients are closed while they are idle, which pools notice without an error. PgBouncer looks every 0.33 s."""
+AT_ONCE = "0.001"
+"""A value for PgBouncer's timeouts; 0 would turn them off."""
 
 
 def render_hold(names: ProxyNames, settings: Settings, ports: Collection[int]) -> str:
@@ -57,22 +59,28 @@ def find_pooler_port(names: ProxyNames) -> int | None:
 
 
 def count_clients(console: Session) -> int:
-    """Return the number of PgBouncer's clients, except those that keep a server session; 0 if it does not answer."""
-    kept = {pool["database"] for pool in console.ask_table("SHOW POOLS") if pool["pool_mode"] != "transaction"}
-    return sum(client["database"] not in {"pgbouncer", *kept} for client in console.ask_table("SHOW CLIENTS"))
+    """Return the number of PgBouncer's clients, except those of its console; 0 if it does not answer."""
+    return sum(client["database"] != "pgbouncer" for client in console.ask_table("SHOW CLIENTS"))
 
 
 @contextmanager
-def close_at_once(console: Session, timeout: str) -> Iterator[None]:
-    """Set PgBouncer's parameter ``timeout`` to a millisecond during the block, unless PgBouncer does not answer."""
-    before = next((row["value"] for row in console.ask_table("SHOW CONFIG") if row["key"] == timeout), "")
+def set_parameter(console: Session, name: str, value: str) -> Iterator[None]:
+    """Give a parameter of PgBouncer a value during the block, unless PgBouncer does not answer."""
+    before = next((row["value"] for row in console.ask_table("SHOW CONFIG") if row["key"] == name), "")
     try:
         if before:
-            console.ask(f"SET {timeout} = '0.001'")
+            console.ask(f"SET {name} = '{value}'")
         yield
     finally:
         if before:
-            console.ask(f"SET {timeout} = '{before}'")
+            console.ask(f"SET {name} = '{before}'")
+
+
+def expire_sessions(console: Session) -> None:
+    """Mark the server connections of session pools, so that ``server_fast_close`` closes each while it is idle."""
+    pools = console.ask_table("SHOW POOLS")
+    for database in {pool["database"] for pool in pools if pool["pool_mode"] == "session"}:
+        console.ask(f'RECONNECT "{database}"')
 
 
 def drain_pooler(names: ProxyNames, settings: Settings, other_ports: Collection[int] = ()) -> bool:
@@ -101,13 +109,20 @@ def drain_pooler(names: ProxyNames, settings: Settings, other_ports: Collection[
         time.sleep(ACCEPT_S)
         if wait_for_clients(LEAVE_S):
             return True
-        with close_at_once(console, "client_idle_timeout"):
+        with set_parameter(console, "client_idle_timeout", AT_ONCE):
             if wait_for_clients(IDLE_S):
                 return True
-            # The others are never idle. A pause makes each wait before its next transaction, and so be closed.
+            # The others have a session or are never idle. A pause makes each wait before its next transaction.
             pausing = Session(names.console, port, "proxy-drain", CONSOLE)
-            with closing(pausing), close_at_once(console, "query_wait_timeout"):
+            with (
+                closing(pausing),
+                set_parameter(console, "query_wait_timeout", AT_ONCE),
+                set_parameter(console, "server_fast_close", "1"),
+            ):
                 try:
-                    return pausing.send("PAUSE") and wait_for_clients(settings.pause_s)
+                    if not pausing.send("PAUSE"):
+                        return False
+                    expire_sessions(console)
+                    return wait_for_clients(settings.pause_s)
                 finally:
                     console.ask("RESUME")
