@@ -15,7 +15,8 @@ from tuchanka.node.proxy import control, haproxy, pools
 from tuchanka.node.proxy.lease import Lease
 from tuchanka.node.proxy.names import CHECK_EVERY_S, LEASE_S
 
-POOL = {"database": "app", "pool_mode": "transaction", "sv_active": 0, "sv_idle": 0, "sv_used": 0, "cl_waiting": 0}
+POOL = {"database": "app", "pool_mode": "transaction", "cl_waiting": 0}
+POOL |= dict.fromkeys(("sv_active", "sv_idle", "sv_used", "sv_login"), 0)
 
 
 @pytest.fixture
@@ -85,8 +86,22 @@ def test_clients_are_held_until_a_new_primary_or_the_end_of_the_lease(
 def test_a_pause_waits_for_transactions_but_not_for_session_pools(proxy: FakeProxy):
     sessions = POOL | {"pool_mode": "session", "sv_active": 3}
     proxy.console.receive.return_value = None
-    proxy.console.ask_table.side_effect = [[sessions, POOL | {"sv_active": count}] for count in (2, 1, 0)]
-    assert (run_verb("pause"), proxy.console.ask_table.call_count) == (0, 3)
+    proxy.console.ask_table.side_effect = [[sessions, POOL | {"sv_active": count}] for count in (2, 2, 1, 0)]
+    assert (run_verb("pause"), proxy.console.ask_table.call_count) == (0, 4)
+
+
+@pytest.mark.parametrize(("logins", "waited_s"), [(3, 3 * pools.LOGIN_EVERY_S), (10**4, pools.LOGIN_ENDS_S)])
+def test_a_pause_waits_a_limited_time_for_a_login_while_no_pool_grows(proxy: FakeProxy, logins: int, waited_s: float):
+    proxy.configure(user_limit="7")
+    proxy.console.ask_table.side_effect = [*logins * [[POOL | {"sv_login": 1}]], [POOL]]
+    proxy.time.after_sleep = lambda: proxy.console.ask.assert_called_once_with("SET max_user_connections = 1")
+    assert (run_verb("pause"), sum(proxy.time.sleeps)) == (0, pytest.approx(waited_s, abs=0.01))
+    proxy.console.ask.assert_called_with("SET max_user_connections = 7")
+
+
+def test_the_end_of_a_killed_pause_lets_the_pools_grow_again(proxy: FakeProxy):
+    assert run_verb("resume") == 0
+    proxy.console.ask.assert_called_once_with("SET max_user_connections = 0")
 
 
 def test_a_lease_ends_when_its_file_is_removed(proxy: FakeProxy):

@@ -15,6 +15,7 @@ from tuchanka.node.proxy.drain import drain_pooler, hold_connections
 from tuchanka.node.proxy.haproxy import find_worker
 from tuchanka.node.proxy.lease import Lease
 from tuchanka.node.proxy.names import CHECK_ROLE, ProxyNames, Settings
+from tuchanka.node.proxy.pools import let_pools_grow, send_pause
 from tuchanka.node.proxy.watch import find_objection, prepare_route, watch_haproxy
 from tuchanka.node.session import CONSOLE, Session
 
@@ -31,13 +32,13 @@ def tell_pgbouncer(console: Session, command: str) -> bool:
     return console.send(command) and console.receive(UNIT_ENDS_S) is not None
 
 
-def pause_pgbouncer(console: Session, second_console: Session) -> bool:
+def pause_pgbouncer(console: Session, second_console: Session, settings: Settings) -> bool:
     """Pause PgBouncer, wait until its transactions have ended, and say whether that succeeded.
 
     PAUSE itself would also wait until every client with session pooling has disconnected. The systemd unit limits the
     wait.
     """
-    if not console.send("PAUSE"):
+    if not send_pause(console, second_console, settings):
         return False
     while console.receive(LOOK_EVERY_S) is None:
         pools = second_console.ask_table("SHOW POOLS")
@@ -182,7 +183,7 @@ def main() -> int:
         return int(bool(problem))
     console = open_console(names, int(port))
     if verb == "pause":
-        is_done = pause_pgbouncer(console, open_console(names, int(port)))
+        is_done = pause_pgbouncer(console, open_console(names, int(port)), read_settings(names))
     elif verb == "hold":
         hold_pause(names)
         is_done = resume_clients(console)  # sooner than the unit's own command, which has to start first
@@ -191,6 +192,7 @@ def main() -> int:
     elif verb == "prepare":
         prepare_start(names, read_settings(names))
     elif verb == "resume":
+        let_pools_grow(console, read_settings(names))  # ``pause`` may have been killed
         is_done = resume_clients(console)
     else:
         report_problems(names, read_settings(names), console)

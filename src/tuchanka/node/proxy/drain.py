@@ -10,6 +10,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 from tuchanka.node.proxy.names import NFT_S, ProxyNames, Settings
+from tuchanka.node.proxy.pools import send_pause
 from tuchanka.node.session import CONSOLE, Session
 
 HOLD_S, RENEW_S, LOOK_EVERY_S = 5, 1.0, 0.02
@@ -120,7 +121,7 @@ def drain_pooler(names: ProxyNames, settings: Settings, other_ports: Collection[
                 set_parameter(console, "server_fast_close", "1"),
             ):
                 try:
-                    if not pausing.send("PAUSE"):
+                    if not send_pause(pausing, console, settings):
                         return False
                     expire_sessions(console)
                     return wait_for_clients(settings.pause_s)

@@ -27,8 +27,8 @@ class Settings:
 
     A proxy ends its sessions when it has not reached a primary for ``silence_s``. Planned work waits ``pause_s``
     for a transaction. ``vip`` is the proxies' VIP, if this machine can have it. ``pool_sizes`` has the databases with
-    their own size. ``read_port`` is 0 if there is none. It leads to the nodes and ``replicas``, for which
-    ``streams`` has the application names of their WAL receivers.
+    their own size, and ``user_limit`` is PgBouncer's ``max_user_connections``. ``read_port`` is 0 if there is none.
+    It leads to the nodes and ``replicas``, for which ``streams`` has the application names of their WAL receivers.
     """
 
     address: str
@@ -42,6 +42,7 @@ class Settings:
     idle_timeout: str
     pause_s: int = 5
     vip: str = ""
+    user_limit: str = "0"
     pool_sizes: dict[str, int] = field(default_factory=dict)
     read_port: int = 0
     read_lag_s: float = 0

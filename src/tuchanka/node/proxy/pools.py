@@ -9,6 +9,8 @@ from tuchanka.node.proxy.names import Settings
 from tuchanka.node.session import Session
 
 EVERY_S, RETRY_S = 0.25, 5.0
+LOGIN_EVERY_S, LOGIN_ENDS_S = 0.005, 2.0
+"""A login that takes longer waits for a primary that this proxy lacks, which must not prevent a switchover."""
 SPARE_SHARE = 0.1
 """HAProxy enforces the budget itself. This share stays free for new pools and for cancel requests."""
 SCARCE_IDLE_TIMEOUT, HOLDING_IDLE_TIMEOUT = "1", "0.01"
@@ -46,6 +48,27 @@ def decide_pool_size(
     shared = [pool for pool in pools if pool.database not in own_sizes]
     sizes = range(min(most, usable), 0, -1)
     return next((size for size in sizes if sum(pool.count_connections(size) for pool in shared) <= usable), 0)
+
+
+def send_pause(pausing: Session, console: Session, settings: Settings) -> bool:
+    """Send PAUSE on the console ``pausing`` while no server login is in progress, and say whether it was sent.
+
+    PAUSE would abort such a login. PgBouncer takes that for a failure of the server, and after RESUME it disconnects
+    each client of that pool that sends a query, until a login has succeeded. So the pools stop growing first.
+    """
+    try:
+        pausing.ask("SET max_user_connections = 1")
+        end = time.monotonic() + LOGIN_ENDS_S
+        while any(int(pool["sv_login"]) for pool in pausing.ask_table("SHOW POOLS")) and time.monotonic() < end:
+            time.sleep(LOGIN_EVERY_S)
+        return pausing.send("PAUSE")
+    finally:
+        let_pools_grow(console, settings)
+
+
+def let_pools_grow(console: Session, settings: Settings) -> None:
+    """Undo the limit that ``send_pause`` sets for a moment."""
+    console.ask(f"SET max_user_connections = {settings.user_limit}")
 
 
 class PoolLimiter:

@@ -80,6 +80,7 @@ def _render_instance(topology: Topology, machine: str, instance: Instance, proxy
         idle_timeout=of_pgbouncer["server_idle_timeout"],
         pause_s=proxy.pause_s,
         vip=str(proxy.vip) if proxy.vip and topology.is_node(machine) else "",
+        user_limit=of_pgbouncer.get("max_user_connections", "0"),
         pool_sizes=list_pool_sizes(instance),
         read_port=proxy.read_port or 0,
         read_lag_s=proxy.read_lag_s,
