@@ -175,8 +175,8 @@ def test_sessions_outlive_a_reload_but_not_their_primary(bed: ProxyBed, roles: d
         until(lambda: ask_all(sessions) == {"ended"}, "the end of all sessions")
 
 
-def count_pooled(bed: ProxyBed, column: str) -> int:
-    return sum(int(pool[column]) for pool in bed.console.ask_table("SHOW POOLS"))
+def count_pooled(bed: ProxyBed, *columns: str) -> int:
+    return sum(int(pool[column]) for pool in bed.console.ask_table("SHOW POOLS") for column in columns)
 
 
 @pytest.mark.parametrize("fault", ["drop", "reject with tcp reset"], ids=["power loss", "crash"])
@@ -194,7 +194,7 @@ def test_a_failover_fails_only_the_transactions_in_progress(bed: ProxyBed, fault
         stack.enter_context(drop_packets(f"ip daddr {NODES['pg1']} {new}", fault))
         if new:
             bed.server.sql("select pg_terminate_backend(pid) from pg_stat_activity where client_port > 0")
-        until(lambda: not count_pooled(bed, "sv_idle"), "the end of the idle server connections")
+        until(lambda: not count_pooled(bed, "sv_idle", "sv_used"), "the end of the idle server connections")
         asked = []
         for session in waiting:
             asked.append(pool.submit(ask_all, [session]))
@@ -205,11 +205,25 @@ def test_a_failover_fails_only_the_transactions_in_progress(bed: ProxyBed, fault
         assert (failed.result(), ask_all([idle])) == ({"ended"}, {NODES["pg2"]})
 
 
+@pytest.mark.parametrize("keys", ["pool_size = 20", "settings.server_check_delay = 0"])
+def test_a_query_before_the_proxy_notices_a_power_loss_waits_for_the_new_primary(bed: ProxyBed, keys: str):
+    """The role check keeps answering, so the proxy notices nothing until the failover."""
+    bed.start(vary(keys), silence_s=HANGS_S)
+    with closing(connect(POOLED)) as session, ThreadPoolExecutor() as pool:
+        session.execute("select")
+        until(lambda: not count_pooled(bed, "sv_idle"), "the need for a test")
+        with drop_packets(f"ip daddr {NODES['pg1']} tcp dport 5432"):
+            asked = pool.submit(ask_all, [session])
+            until(lambda: count_pooled(bed, "sv_tested"), "the test query")
+            bed.answer(pg1=STANDBY, pg2=PRIMARY)
+            assert asked.result() == {NODES["pg2"]}
+
+
 def test_waiting_clients_never_get_the_former_primary_as_a_standby(bed: ProxyBed):
     bed.start(silence_s=HANGS_S)
     with closing(connect(POOLED)) as session, ThreadPoolExecutor() as pool:
         bed.answer(pg1=STANDBY)
-        until(lambda: not is_open(POOLED) and not count_pooled(bed, "sv_idle"), "the demotion")
+        until(lambda: not is_open(POOLED) and not count_pooled(bed, "sv_idle", "sv_used"), "the demotion")
         asked = pool.submit(ask_all, [session])
         with pytest.raises(TimeoutError):
             asked.result(2)

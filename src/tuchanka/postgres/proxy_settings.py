@@ -113,6 +113,7 @@ def derive_settings(instance: Instance, proxy: Proxy) -> dict[str, str]:
         "max_client_conn": "4000",
         "max_prepared_statements": "200",
         "server_login_retry": "0.1",  # after a failover, the new primary is tried at once
+        "server_check_delay": "0.1",  # a test query finds a dead primary, so that the client's query is not lost
         "server_connect_timeout": str(LOGIN_WAIT_S),
         "server_idle_timeout": "600",
         **{f"tcp_keep{name}": str(value) for name, value in derive_keepalives(instance).items()},
