@@ -12,6 +12,7 @@ require 'server.pl';
 
 my $RUN_SERVER = find_parent(__FILE__) . '/run-server';
 my $POLL_S     = 0.005;
+my $REFUSE_S   = 3;
 my $WNOHANG    = 1;
 
 # --- Start
@@ -69,15 +70,41 @@ sub clear_remains {
 # Performs a fast shutdown, and returns whether the server is gone. A hand-over returns as soon as all WAL is sent.
 sub stop {
     my ($hands_over) = @_;
+    my $poolers = { read_settings() }->{"POOLERS_$INSTANCE"};
+    my $is_gone = shut_down( $hands_over, $poolers );
+    refuse_connections('') if $poolers && !$hands_over;    # a hand-over is followed by another stop
+    return $is_gone;
+}
+
+sub shut_down {
+    my ( $hands_over, $poolers ) = @_;
     my $postmaster = find_postmaster() or return kill_all();
-    raise_priority( list_named(qr/checkpointer|walsender/) ) if is_in_state($IN_PRODUCTION);    # the next primary waits for them
+    my $is_primary = is_in_state($IN_PRODUCTION);
+    my $refuses    = $poolers && $is_primary && refuse_connections($poolers);
+    raise_priority( list_named(qr/checkpointer|walsender/) ) if $is_primary;    # the next primary waits for them
     kill 'INT', $postmaster;
     for ( my $polls = 1; find_postmaster(); $polls++ ) {
-        return 1            if $hands_over  && has_sent_all_wal();
-        end_silent_logins() if $polls > 100 && $polls % 10 == 0;
+        return 1                     if $hands_over  && has_sent_all_wal();
+        end_silent_logins()          if $polls > 100 && $polls % 10 == 0;
+        refuse_connections($poolers) if $refuses     && $polls % 200 == 0;
         pause($POLL_S);
     }
     return is_in_state( $SHUT_DOWN, $SHUT_DOWN_STANDBY ) || kill_all();    # a crash during the shutdown may leave processes
+}
+
+# For $REFUSE_S, has the kernel refuse new connections from these comma-separated addresses, and from no others. Returns
+# whether that worked. A proxy repeats a refused connection until there is a primary, whereas PgBouncer disconnects its clients
+# after the login error of a server that shuts down.
+sub refuse_connections {
+    my ($addresses) = @_;
+    my $table    = "table ip tuchanka-shutdown-$INSTANCE";
+    my $elements = join ', ', map { "$_ timeout ${REFUSE_S}s" } split /,/, $addresses;
+    my $set      = "set refused { type ipv4_addr; flags timeout; elements = { $elements }; }";
+    my $rule     = "ip saddr \@refused tcp dport $PORT tcp flags & (syn | ack) == syn reject with tcp reset";
+    my $chain    = "chain input { type filter hook input priority -1; $rule; }";
+    return 1 if system( 'nft', "$table; delete $table" . ( $elements ? "; $table { $set; $chain; }" : '' ) ) == 0;
+    log_warning('nft has failed, so PgBouncer may disconnect its clients');
+    return 0;
 }
 
 # Whether the server has written its shutdown checkpoint, and no process is left that sends WAL. The server then still has to

@@ -42,6 +42,7 @@ from tuchanka.stacks.pacemaker.render.helpers import (
     STANDBYS,
     UNITS,
     is_told_primary,
+    list_poolers,
     needs_failover_quorum,
     render_helper_files,
     slot_name,
@@ -281,7 +282,8 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
     if cluster.stack != "pacemaker":
         return files
     timing = timing_of(topology, cluster)
-    files |= quorum_files(topology, cluster, timing, machine) | render_helper_files(cluster, timing)
+    files |= quorum_files(topology, cluster, timing, machine)
+    files |= render_helper_files(cluster, timing, poolers=list_poolers(topology, cluster))
     files |= (
         command_files(cluster, machine)
         | fencing_files(cluster, machine)

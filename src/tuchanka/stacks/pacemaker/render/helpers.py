@@ -3,7 +3,7 @@
 The programs are put on a node as they are; what differs between clusters is in ``/etc/tuchanka/helpers.conf``.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from importlib import resources
 
 from tuchanka.base.files import File
@@ -12,7 +12,7 @@ from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.topology.endpoint import can_follow_vip
 from tuchanka.topology.failover import Helpers
 from tuchanka.topology.instance import Instance
-from tuchanka.topology.types import Cluster
+from tuchanka.topology.types import Cluster, Topology
 
 OCF_ROOT = "/usr/lib/ocf"
 FOLDER = f"{OCF_ROOT}/resource.d/tuchanka"
@@ -79,10 +79,13 @@ def needs_failover_quorum(instance: Instance) -> bool:
     return instance.synchronous is not None and len(instance.nodes) > 2
 
 
-def render_helper_files(cluster: Cluster, timing: Timing, *, is_adopted: bool = False) -> dict[str, File]:
+def render_helper_files(
+    cluster: Cluster, timing: Timing, *, is_adopted: bool = False, poolers: Mapping[str, str] | None = None
+) -> dict[str, File]:
     """Return path → file of tuchanka's resource agent, its watch daemons and their settings; empty with plain PAF.
 
     The files are the same on every node. An adopted cluster gets no agent for a failback, and keeps its fence agents.
+    ``poolers`` is the result of ``list_poolers``.
     """
     if timing.helpers.stock:
         return {}
@@ -100,8 +103,19 @@ def render_helper_files(cluster: Cluster, timing: Timing, *, is_adopted: bool = 
     if timing.counts_at_once and not is_adopted:
         for agent in sorted({device.agent for device in cluster.fencing.devices}):
             files[f"{SBIN}/{at_once(agent)}"] = _program("fence_at_once.pl")
-    files[SETTINGS] = File("".join(f"{line}\n" for line in _format_settings(cluster, timing, is_adopted=is_adopted)))
+    lines = [*_format_settings(cluster, timing, is_adopted=is_adopted)]
+    lines += (f"POOLERS_{instance}={addresses}" for instance, addresses in sorted((poolers or {}).items()))
+    files[SETTINGS] = File("".join(f"{line}\n" for line in lines))
     return files
+
+
+def list_poolers(topology: Topology, cluster: Cluster) -> dict[str, str]:
+    """Return name → the comma-separated addresses of the proxies, for each instance with PgBouncer."""
+    return {
+        instance.name: ",".join(str(topology.machine(name).address) for name in instance.proxy.machines)
+        for instance in cluster.instances
+        if instance.proxy and instance.proxy.is_pooled
+    }
 
 
 def _format_settings(cluster: Cluster, timing: Timing, *, is_adopted: bool) -> Iterator[str]:
