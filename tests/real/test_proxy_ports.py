@@ -6,6 +6,7 @@ Under Pacemaker, the proxies are on the nodes and have a VIP. Under Patroni, the
 import json
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
@@ -100,6 +101,10 @@ def wait_for_readers(lab: RealLab, *servers: str) -> None:
     wait_for(lambda: list_reached(lab, reading) == {*servers}, f"readers on {servers}", seconds=60, every=1)
 
 
+def list_servers(lab: RealLab, proxy: str) -> str:
+    return lab.execute(proxy, *AS_POSTGRES, "psql", "-XAt", *CONSOLE, "-c", "show servers")
+
+
 def find_proxy_apart_from_primary(lab: RealLab) -> str:
     """Return the machine with the clients' proxy, after a switchover if that machine had the primary."""
     proxy = find_holder(lab)[0] if uses_vip(lab) else "witness"
@@ -158,13 +163,33 @@ def test_a_drain_waits_for_a_reader_and_closes_idle_sessions(lab: RealLab) -> No
     lab.run("unstandby", holder)
 
 
+def test_pooled_clients_wait_through_a_shutdown_by_pcs(lab: RealLab) -> None:
+    if not uses_vip(lab):
+        pytest.skip("needs Pacemaker")
+    proxy, pooled = find_proxy_apart_from_primary(lab), print_uri(lab, "app")
+    old, new = lab.primary, lab.standby
+    checkpointer = lab.sql(old, "select pid from pg_stat_activity where backend_type = 'checkpointer'")
+    with ExitStack() as sessions:
+        clients = [sessions.enter_context(open_psql(lab, pooled)) for _ in range(3)]
+        assert {*map(ask, clients)} == {ADDRESSES[old]}
+        lab.execute(old, "sh", "-ec", f"pcs node standby {old}; kill -STOP {checkpointer} || true")
+        wait_for(lambda: "|app|" not in list_servers(lab, proxy), "the end of the server's sessions", every=0.1)
+        for psql in clients:
+            psql.stdin.write(f"{WHERE};\n")
+            time.sleep(0.3)
+        lab.execute(old, "kill", "-CONT", checkpointer, status=None)
+        assert {psql.stdout.readline().strip() for psql in clients} == {ADDRESSES[new]}
+    lab.run("unstandby", old)
+    assert "shutdown" not in lab.execute(old, "nft", "list", "tables")
+
+
 def test_pooled_clients_and_new_logins_at_the_vip_wait_through_a_failover(lab: RealLab) -> None:
     def read_journal() -> str:
         return lab.execute(proxy, "journalctl", f"--unit=proxy-watch@{INSTANCE}", "--output=cat")
 
     def has_left_the_primary() -> bool:
         journal = read_journal()[seen:]
-        servers = lab.execute(proxy, *AS_POSTGRES, "psql", "-XAt", *CONSOLE, "-c", "show servers")
+        servers = list_servers(lab, proxy)
         return "pooled clients continue" in journal or ("pooled clients wait" in journal and "|idle|" not in servers)
 
     proxy, pooled = find_proxy_apart_from_primary(lab), print_uri(lab, "app")
