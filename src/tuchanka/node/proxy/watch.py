@@ -208,7 +208,8 @@ class Watch:
     def _set_refusal(self, reason: str, *, can_read: bool = False) -> None:
         """Refuse new connections for a ``reason``, or accept them if it is empty.
 
-        A paused port stays open, and so does the read port if it has a server (``can_read``).
+        A paused port stays open, and so does the read port if it has a server (``can_read``). Nothing is refused
+        at the VIP, whose clients have no other host to try: their logins wait in PgBouncer.
         """
         settings, now = self._settings, time.monotonic()
         ports = {*settings.ports} if reason else set()
