@@ -36,9 +36,10 @@ site = "dc2"
 READ_PORT = "proxy.read_port = 5732\n"
 CONSOLE = ("-h", f"/run/proxy-pgbouncer-{INSTANCE}", "-p", str(POOLED), "-U", "pgbouncer")
 Psql = subprocess.Popen[str]
+only_pacemaker = pytest.mark.parametrize("pair", [WITH_VIP], ids=["pacemaker"], indirect=True)
 
 
-@pytest.fixture(scope="module", params=[WITH_VIP], ids=["pacemaker"])
+@pytest.fixture(scope="module", params=[WITH_VIP, ON_WITNESS], ids=["pacemaker", "patroni"])
 def pair(watched: Watched, request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory):
     """A lab whose read port was added by ``apply``, which has to renew the replica's certificate."""
     assert watched
@@ -148,9 +149,8 @@ def test_a_replicas_restart_fails_no_new_reader(lab: RealLab) -> None:
     wait_for_readers(lab, ADDRESSES[lab.standby], REPLICA)
 
 
+@only_pacemaker
 def test_a_drain_waits_for_a_reader_and_closes_idle_sessions(lab: RealLab) -> None:
-    if not uses_vip(lab):
-        pytest.skip("standby drains only a proxy with the VIP")
     holder = find_proxy_apart_from_primary(lab)
     with open_psql(lab, print_uri(lab, "app", "--read")) as reader, open_psql(lab, print_uri(lab, "jobs")) as job:
         assert ask(job)
@@ -163,9 +163,8 @@ def test_a_drain_waits_for_a_reader_and_closes_idle_sessions(lab: RealLab) -> No
     lab.run("unstandby", holder)
 
 
+@only_pacemaker
 def test_pooled_clients_wait_through_a_shutdown_by_pcs(lab: RealLab) -> None:
-    if not uses_vip(lab):
-        pytest.skip("needs Pacemaker")
     proxy, pooled = find_proxy_apart_from_primary(lab), print_uri(lab, "app")
     old, new = lab.primary, lab.standby
     checkpointer = lab.sql(old, "select pid from pg_stat_activity where backend_type = 'checkpointer'")
