@@ -2,31 +2,47 @@
 
 import json
 import re
+import shutil
 import signal
 import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from pathlib import Path
 
 import pytest
 
 from tests.patience import HANGS_S
+from tests.real.applications.programs import ensure_gitea
+from tests.real.applications.servers import Gitea
 from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, VIPS, RealLab, wait_for
-from tests.real.pairs import RECOMMENDED, remove_keys, run_with, start_pair
+from tests.real.pairs import RECOMMENDED, remove_keys, run_trial, start_pair
 from tests.real.test_routed import HAS_NEW_ROWS, as_client
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.stacks.pacemaker.render.fencing import name_commit_fence
-from tuchanka.trials.faults.services.proxies import UNITS
-from tuchanka.trials.faults.services.servers import FREEZE, WAKE
+from tuchanka.topology.load import parse
+from tuchanka.trials.faults import network
+from tuchanka.trials.faults.services import proxies
+from tuchanka.trials.faults.targets import unfit
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
 VIP, POOLED, UNPOOLED = VIPS[INSTANCE], 5532, 5632
 PRIMARY_VIP = f'primary_vip = {{ name = "{INSTANCE}", address = "{VIP}" }}\n'
 LISTED = remove_keys(RECOMMENDED, PRIMARY_VIP, reason="as with 'init --pooling transaction'")
-LISTED += f'proxy.machines = {json.dumps(NODES)}\nproxy.pooling = "transaction"\n'
+LISTED += f'proxy.machines = {json.dumps(NODES)}\nproxy.pooling = "transaction"\ndatabases.forge.owner = "gitea"\n'
 WITH_VIP = f'{LISTED}proxy.vip = "{VIP}"\n'
+TOPOLOGY = parse(WITH_VIP, "pair.toml")
+FAULTS = [
+    fault.name for fault in (*proxies.FAULTS, *network.FAULTS) if not unfit(fault, TOPOLOGY, *TOPOLOGY.clusters)
+]
+FAULTS = [name for name in FAULTS if name not in {"rogue-address", "split-sites", "unlink"}]
+MAKE_OLDER = r"s/(Package: $ENV{PACKAGE}\n(?:.+\n)*?Version: .+)/$1~old/"
+"""Changes only dpkg's record, so that apt installs the package again."""
+COUNT_REPLACED = "ls -l /proc/[0-9]*/exe 2> /dev/null | grep -c '/bin/postgres (deleted)'"
+AT_BEGIN = "aborted in command 4 "
 PGBOUNCER, HAPROXY = f"proxy-pgbouncer@{INSTANCE}", f"proxy-haproxy@{INSTANCE}"
 WATCH_ANSWERS = f"""
 has_vip() {{ ip -oneline address show to {VIP} | grep -q .; }}
@@ -59,6 +75,19 @@ def lab(pair: RealLab) -> Iterator[RealLab]:
     for node in (node for node in NODES if pair.leaders(node)):
         journal = ("journalctl", "--no-pager", "-oshort-precise", "-n120", "--since=-4min", "--grep")
         sys.stdout.write(pair.execute(node, *journal, "prox|pgbouncer|pooler|lease|fenc|withdr|clos", status=None))
+
+
+@pytest.fixture(scope="module")
+def gitea(pair: RealLab) -> Iterator[Gitea]:
+    if not shutil.which("micromamba"):
+        pytest.skip("Gitea needs micromamba")
+    printed = json.loads(pair.run("--json", "uri", INSTANCE, "--database", "forge").stdout)
+    assert (printed["environment"]["PGHOST"], printed["environment"]["PGPORT"]) == (VIP, str(POOLED))
+    printed["environment"]["PGDATABASE"] += "?binary_parameters=yes"  # as the manual advises
+    with tempfile.TemporaryDirectory(prefix="tuchanka-apps-") as folder:  # a socket's path must be short
+        application = Gitea(Path(folder, "gitea"), pair.paths.namespace_file)
+        with application.install(ensure_gitea(), printed):
+            yield application
 
 
 def wait_for_offers(lab: RealLab) -> None:
@@ -98,9 +127,26 @@ def switch_over(lab: RealLab) -> None:
     lab.run("switchover", INSTANCE, "--prewarm", "0")
 
 
+def prepare_apply(lab: RealLab, text: str) -> tuple[str, ...]:
+    """Write a topology beside Gitea's password file, and return the command that applies it."""
+    file = StateFolder(lab.folder).topology_folder / "wanted.toml"
+    file.write_text(text)
+    return "--topology", str(file), "apply", "--yes", CLUSTER
+
+
+def update_package(lab: RealLab, package: str) -> None:
+    for node in NODES:
+        lab.execute(node, "env", f"PACKAGE={package}", "perl", "-0pi", "-e", MAKE_OLDER, "/var/lib/dpkg/status")
+    updated = json.loads(lab.run("update", CLUSTER, "--json", seconds=UP_S).stdout)["nodes"]
+    assert [[change["package"] for change in updated[node]] for node in NODES] == [[package]] * 2
+
+
 @contextmanager
-def run_pgbench(lab: RealLab, *options: str) -> Iterator[None]:
-    """Run clients without retries, none of which may get an error; with ``-C``, none keeps a connection."""
+def run_pgbench(lab: RealLab, *options: str, may_be_closed: bool = False) -> Iterator[None]:
+    """Run clients without retries, none of which may get an error; with ``-C``, none keeps a connection.
+
+    Clients that ``may_be_closed`` may fail, but only at the beginning of a transaction.
+    """
     bench = ("pgbench", "-nN", "-c4", "-j4", "-R8", "-T36000", "-Mextended", "-h", VIP, "-p", str(POOLED), *options)
     with (
         tempfile.TemporaryFile("w+") as output,
@@ -115,8 +161,11 @@ def run_pgbench(lab: RealLab, *options: str) -> Iterator[None]:
             clients.kill()
         output.seek(0)
         said = output.read()
-    assert not status, said
-    assert "error" not in said, said
+    if may_be_closed:
+        assert all(AT_BEGIN in line for line in said.splitlines() if "error: client" in line), said
+    else:
+        assert not status, said
+        assert "error" not in said, said
 
 
 @contextmanager
@@ -128,14 +177,74 @@ def open_session(lab: RealLab, port: int, statement: str) -> Iterator[subprocess
         yield psql
 
 
-def test_planned_switchovers_leave_the_vip_and_its_sessions_alone(lab: RealLab) -> None:
+@contextmanager
+def expect_no_error(lab: RealLab, gitea: Gitea) -> Iterator[None]:
+    """Run pgbench and Gitea, which keep their connections. The VIP must stay on its node."""
     holder, _ = find_holder(lab)
-    with run_pgbench(lab):
-        for _ in range(2):
+    with run_pgbench(lab), gitea.keep_posting():
+        yield
+    assert find_holder(lab)[0] == holder
+
+
+@contextmanager
+def expect_no_failed_transaction(lab: RealLab, gitea: Gitea) -> Iterator[None]:
+    """Run clients that open a connection for each transaction, that keep theirs, and that have a pool."""
+    with run_pgbench(lab, "-C"), run_pgbench(lab, may_be_closed=True), gitea.keep_posting():
+        yield
+
+
+def test_planned_switchovers_cause_no_error(lab: RealLab, gitea: Gitea) -> None:
+    holder, _ = find_holder(lab)
+    with expect_no_error(lab, gitea):
+        for _ in range(10):
+            primary = lab.primary
             switch_over(lab)
-            assert find_holder(lab)[0] == holder
+            assert (lab.primary != primary, find_holder(lab)[0]) == (True, holder)
     assert [(vip["role"], vip["nodes"]) for vip in lab.state()["vips"]] == [("proxy", [holder])]
     lab.run("plan")
+
+
+def test_planned_restarts_for_a_setting_cause_no_error(lab: RealLab, gitea: Gitea) -> None:
+    """The higher limit needs a switchover, and the lower limit a restart of the primary in place."""
+    with expect_no_error(lab, gitea):
+        for text, limit in ((f"{WITH_VIP}settings.max_connections = 120\n", "120"), (WITH_VIP, "100")):
+            lab.run(*prepare_apply(lab, text), seconds=UP_S)
+            assert [lab.sql(node, "show max_connections") for node in NODES] == [limit] * 2
+
+
+@pytest.mark.parametrize("role", ["primary", "standby"])
+def test_planned_minor_update_causes_no_error(lab: RealLab, gitea: Gitea, role: str) -> None:
+    lab.run("update", CLUSTER, seconds=UP_S)  # the image may lack updates of the cluster software
+    wait_for_offers(lab)
+    if lab.in_role(role) != find_holder(lab)[0]:
+        switch_over(lab)
+    with expect_no_error(lab, gitea):
+        update_package(lab, f"postgresql-{lab.version}")
+    assert [lab.execute(node, "sh", "-c", COUNT_REPLACED, status=None) for node in NODES] == ["0", "0"]
+    lab.run("status")
+
+
+def test_planned_update_of_the_stack_breaks_no_transaction(lab: RealLab, gitea: Gitea) -> None:
+    lab.run("update", CLUSTER, seconds=UP_S)
+    with expect_no_failed_transaction(lab, gitea):
+        update_package(lab, "sbd")
+    lab.run("status")
+
+
+def test_planned_standby_breaks_no_transaction(lab: RealLab, gitea: Gitea) -> None:
+    holder, other = find_holder(lab)
+    with expect_no_failed_transaction(lab, gitea):
+        lab.run("standby", holder)
+        assert find_holder(lab) == (other, holder)
+        lab.run("unstandby", holder)
+
+
+def test_planned_apply_that_restarts_pgbouncer_breaks_no_transaction(lab: RealLab, gitea: Gitea) -> None:
+    for text in (f"{WITH_VIP}proxy.settings = {{ listen_backlog = 200 }}\n", WITH_VIP):
+        before = {node: lab.execute(node, "systemctl", "show", "-PMainPID", PGBOUNCER) for node in NODES}
+        with expect_no_failed_transaction(lab, gitea):
+            lab.run(*prepare_apply(lab, text), seconds=UP_S)
+        assert all(lab.execute(node, "systemctl", "show", "-PMainPID", PGBOUNCER) != before[node] for node in NODES)
 
 
 def test_planned_work_is_refused_for_a_long_transaction(lab: RealLab) -> None:
@@ -146,9 +255,13 @@ def test_planned_work_is_refused_for_a_long_transaction(lab: RealLab) -> None:
     assert has_vip(lab, holder)
 
 
-def test_planned_reboots_break_no_transaction(lab: RealLab) -> None:
-    with run_pgbench(lab, "-C"), open_session(lab, UNPOOLED, "select 1;"), open_session(lab, POOLED, "select 1;"):
-        for node in find_holder(lab):
+def test_planned_reboots_break_no_transaction(lab: RealLab, gitea: Gitea) -> None:
+    for node in find_holder(lab):
+        with (
+            expect_no_failed_transaction(lab, gitea),
+            open_session(lab, UNPOOLED, "select 1;"),
+            open_session(lab, POOLED, "select 1;"),
+        ):
             lab.run("reboot", node, seconds=UP_S)
             assert not has_vip(lab, node)
     lab.run("status")
@@ -213,23 +326,29 @@ def test_fault_of_the_way_to_the_primary_moves_the_vip(lab: RealLab) -> None:
     lab.run("fault", "heal")
 
 
-def test_fault_of_a_hung_proxy_moves_the_vip(lab: RealLab) -> None:
+@pytest.mark.parametrize("fault", FAULTS)
+def test_trial_passes_with_one_node_answering(lab: RealLab, fault: str, tmp_path: Path) -> None:
     holder, other = find_holder(lab)
-    lab.execute(holder, "sh", "-ec", FREEZE.format(UNITS))
-    try:
-        wait_for(lambda: has_vip(lab, other), "the VIP's move", seconds=60, every=0.5)
-        wait_for_writes(lab)
-    finally:
-        lab.execute(holder, "sh", "-ec", WAKE.format(UNITS))
+    if lab.primary != holder:  # a fault of a node hits the primary
+        switch_over(lab)
+    lab.run("maintenance", "off", CLUSTER)  # without a command between them, three cuts are a flapping link
+    trial = run_trial(lab, fault, tmp_path)
+    assert (trial["recovered"], trial["unattended"], trial["lost"]) == (True, True, 0), trial["failures"]
+    outcomes = {check["name"]: check["outcome"] for check in trial["checks"]}
+    assert outcomes.get("VIPs") == (None if fault == "rogue-address" else "kept")
+    history = map(json.loads, (tmp_path / "history.jsonl").read_text().splitlines())
+    answering = {frozenset(event["nodes"]) for event in history if event["kind"] == "vip-holders"}
+    assert frozenset({holder}) in answering
+    assert frozenset(NODES) not in answering
+    if fault in {"proxy-hung", "cut-from-cluster", "unlink"}:
+        assert frozenset({other}) in answering
 
 
 def test_planned_apply_removes_and_adds_the_vip(lab: RealLab) -> None:
-    file = lab.folder / "wanted.toml"
-    file.write_text(LISTED)
-    lab.refuse("--topology", str(file), "apply", "--yes", CLUSTER, code="needs-prune")
-    run_with(lab, LISTED, "apply", "--prune", "--yes", CLUSTER)
+    lab.refuse(*prepare_apply(lab, LISTED), code="needs-prune")
+    lab.run(*prepare_apply(lab, LISTED), "--prune", seconds=UP_S)
     assert not any(has_vip(lab, node) for node in NODES)
-    run_with(lab, WITH_VIP, "apply", "--yes", CLUSTER)
+    lab.run(*prepare_apply(lab, WITH_VIP), seconds=UP_S)
     assert ask(lab, "select 1") == ask(lab, "select 1", UNPOOLED) == "1"
     lab.run("plan")
     lab.run("status")

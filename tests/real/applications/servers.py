@@ -7,8 +7,10 @@ import base64
 import json
 import socket
 import subprocess
+import threading
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from http import HTTPStatus
 from http.client import HTTPConnection
@@ -130,6 +132,33 @@ class Gitea(Application):
 
     def try_post(self, text: str) -> bool:
         return self.request("POST", self.issues_path, {"title": text})[0] == HTTPStatus.CREATED
+
+    @contextmanager
+    def keep_posting(self) -> Iterator[None]:
+        """Post during the block, without retries. Each post must be acknowledged and stored, and no error logged."""
+        is_over, logged = threading.Event(), len(self.log.read_text())
+        answers: list[bool] = []
+
+        def post() -> None:
+            while not is_over.wait(0.5):
+                answers.append(self.try_post("during planned work"))
+
+        def count_issues() -> int:
+            status, answer = self.request("GET", self.issues_path.removesuffix("/issues"))
+            assert status == HTTPStatus.OK, answer
+            return int(json.loads(answer)["open_issues_count"])
+
+        before = count_issues()
+        with ThreadPoolExecutor() as pool:
+            posting = pool.submit(post)
+            try:
+                wait_for(lambda: answers, "the first post")
+                yield
+            finally:
+                is_over.set()
+        posting.result()
+        errors = [line for line in self.log.read_text()[logged:].splitlines() if "[E]" in line]
+        assert (errors, answers.count(False), count_issues()) == ([], 0, before + len(answers))
 
     def list_posts(self) -> set[str]:
         return {issue["title"] for issue in self.read(f"{self.issues_path}?limit=50")}
