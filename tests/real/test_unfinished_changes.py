@@ -115,7 +115,7 @@ def kill_apply(bed: Bed) -> None:
     before = re.sub("settings.max_connections.*\n", "", bed.file.read_text())
     edit(bed, "port = 5432\n", "port = 5432\nsettings.max_connections = 120\n")
     with losing_nothing(bed):
-        advice = kill_in(bed, "switchover", *APPLY)
+        advice = kill_in(bed, "switch over", *APPLY)
         assert "--resume" in bed.tuchanka("plan", check=False).stderr
         assert "--revert" in bed.tuchanka("events").stdout
         wait_for(lambda: any("apply --resume" in text for text in read_messages(bed)), "the message", every=2)
