@@ -25,7 +25,7 @@ class Role:
     """What a node knows of its server. ``name`` is empty if the server does not answer.
 
     ``is_confirmed``: the node has quorum, and Pacemaker has promoted the server if that is a primary. ``position`` is
-    the WAL that is written or replayed. ``standbys`` maps a primary's standbys to their ``sync_state``.
+    the WAL that is written or replayed. ``standbys`` maps a primary's streaming standbys to their ``sync_state``.
     ``is_inquorate``: Corosync runs, and says that the node has no quorum.
     """
 
@@ -74,9 +74,13 @@ def decide_status(target: str, node: str, role: Role, ask_primary: Callable[[], 
 def _is_fit(
     node: str, standby: Role, states: tuple[str, ...], most_lag: int | None, ask_primary: Callable[[], Role | None]
 ) -> bool:
-    if not states and most_lag is None:
-        return True
+    """Say whether a standby streams from the primary, with one of the ``states`` and within ``most_lag`` if given.
+
+    Without a primary, a standby passes a check that has neither condition, so that reads go on during a failover.
+    """
     primary = ask_primary()
-    if primary is None or (states and primary.standbys.get(node) not in states):
+    if primary is None:
+        return not states and most_lag is None
+    if node not in primary.standbys or (states and primary.standbys[node] not in states):
         return False
     return most_lag is None or primary.position - standby.position <= most_lag

@@ -42,6 +42,12 @@ def test_a_standby_that_reaches_no_primary_is_not_sure_of_its_lag():
     assert statuses == [200, 503, 503]
 
 
+@pytest.mark.parametrize("path", ["/replica", "/read-only", "/replica?lag=1GB"])
+def test_a_standby_that_does_not_stream_from_the_primary_gets_no_reads(path: str):
+    """The case of patroni#1378, where a standby whose WAL was gone served ever older data."""
+    assert decide_status(path, "left behind", STANDBY, lambda: PRIMARY) == 503
+
+
 def test_a_lag_that_is_no_size_is_refused():
     assert decide_status("/replica?lag=much", "sync", STANDBY, lambda: PRIMARY) == 400
 
