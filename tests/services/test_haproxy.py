@@ -175,6 +175,16 @@ def test_sessions_outlive_a_reload_but_not_their_primary(bed: ProxyBed, roles: d
         until(lambda: ask_all(sessions) == {"ended"}, "the end of all sessions")
 
 
+def test_idle_clients_never_stay_on_a_demoted_primary_that_still_answers(bed: ProxyBed):
+    """The case of pgbouncer#1311, where they got read-only errors until the pooler was restarted."""
+    bed.start()
+    with closing(connect(POOLED)) as pooled, closing(connect(UNPOOLED)) as unpooled:
+        assert ask_all([pooled, unpooled]) == {NODES["pg1"]}
+        bed.answer(pg1=STANDBY, pg2=PRIMARY)
+        until(lambda: bed.look().route == "pg2" and "pg1" not in bed.look().in_use, "the new route")
+        assert (ask_all([pooled]), ask_all([unpooled])) == ({NODES["pg2"]}, {"ended"})
+
+
 def count_pooled(bed: ProxyBed, *columns: str) -> int:
     return sum(int(pool[column]) for pool in bed.console.ask_table("SHOW POOLS") for column in columns)
 

@@ -2,14 +2,28 @@
 
 import re
 import shutil
+import signal
 import subprocess
+import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 
 import pytest
 
-from tests.patience import HANGS_S, until
-from tests.services.proxy_bed import IP, NODES, PROXY, Database, ProxyBed, can_query, connect, drop_packets, is_open
+from tests.patience import HANGS_S, state_of, until
+from tests.services.proxy_bed import (
+    IP,
+    NODES,
+    PORTS,
+    PROXY,
+    Database,
+    ProxyBed,
+    can_query,
+    connect,
+    drop_packets,
+    is_open,
+)
 from tests.services.test_haproxy import WHERE, ask_all, vary
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.secrets import certificate_files
@@ -160,6 +174,65 @@ def test_a_reload_ends_no_session_and_fails_no_login(bed: ProxyBed):
         bed.restart_watch()
         assert can_query(READ)
         assert ask_all([session]) <= {*COPIES.values()}
+
+
+def test_no_reload_leads_a_client_to_a_server_that_fails_its_check(bed: ProxyBed, copies: Copies):
+    """The case of haproxy#918, where the new process took every server for healthy at first."""
+
+    def list_servers(port: int) -> set[str]:
+        servers = set()
+        while not (has_ended.wait(0.01) and servers):
+            with connect(port) as session:
+                servers |= ask_all([session])
+        return servers
+
+    def reload_fully() -> None:
+        """HAProxy ignores a signal during its reload, which has ended when it has reaped the former worker."""
+        former = bed.look().pid
+        bed.processes["haproxy"].send_signal(signal.SIGUSR2)
+        until(lambda: not state_of(former), "the end of the former worker")
+
+    bed.console.ask("SET server_lifetime = 0")  # or PgBouncer would stay with the first worker
+    bed.console.ask("RECONNECT")
+    copies["pg2"].sql("select pg_wal_replay_pause()")
+    write(bed)
+    wait_for_servers(bed, "far")
+    has_ended = threading.Event()
+    with ThreadPoolExecutor(3) as pool:
+        reached = pool.map(list_servers, (*PORTS, READ))
+        try:
+            for _ in range(5):
+                reload_fully()
+                wait_for_servers(bed, "far")
+        finally:
+            has_ended.set()
+            bed.console.ask("SET server_lifetime = 3600")
+        assert [*reached] == [{NODES["pg1"]}, {NODES["pg1"]}, {COPIES["far"]}]
+
+
+def test_a_standby_whose_wal_is_gone_gets_no_reader_until_it_has_caught_up(bed: ProxyBed, copies: Copies):
+    """The case of patroni#1378, where such a standby passed the health check."""
+    standby, kept = copies["pg2"], bed.folder / "kept_wal"
+    standby.stop()
+    bed.server.sql("create table missed (); select pg_switch_wal()", "drop table missed; select pg_switch_wal()")
+    shutil.copytree(bed.server.data / "pg_wal", kept)
+    until(lambda: bed.server.sql("select count(*) from pg_stat_replication where replay_lsn >= sent_lsn") == [(1,)])
+    bed.server.sql("checkpoint")
+    with (standby.data / "postgresql.conf").open("a") as settings:
+        settings.write("wal_retrieve_retry_interval = 10ms\n")
+    standby.start()
+
+    def has_retried_often() -> bool:
+        assert (READERS, "pg2") not in bed.look().weighted
+        assert list_reached() == 4 * [COPIES["far"]]
+        return (standby.folder / "log").read_text().count("has already been removed") > 50
+
+    wait_for_servers(bed, "far")
+    until(has_retried_often, "the standby's attempts to stream")
+    standby.sql(f"alter system set restore_command = 'cp {kept}/%f %p'")
+    subprocess.run(["chown", "-R", "postgres", kept], check=True)
+    standby.reload()
+    wait_for_servers(bed, "pg2", "far")
 
 
 @pytest.mark.usefixtures("copies")

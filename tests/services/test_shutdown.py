@@ -5,13 +5,27 @@ import signal
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from importlib.resources import files
 
+import psycopg
 import pytest
 
 from tests.patience import HANGS_S, until
-from tests.services.proxy_bed import NFT, NODES, PATH, POOLED, PRIMARY, PROXY, STANDBY, TOPOLOGY, ProxyBed, connect
+from tests.services.proxy_bed import (
+    NFT,
+    NODES,
+    PATH,
+    POOLED,
+    PRIMARY,
+    PROXY,
+    STANDBY,
+    TOPOLOGY,
+    ProxyBed,
+    can_query,
+    connect,
+    drop_packets,
+)
 from tests.services.test_haproxy import ask_all, count_pooled
 from tests.stacks.pacemaker.helpers.test_stop import STOP
 from tuchanka.cluster.contract.stack import machine_files
@@ -57,3 +71,37 @@ def test_clients_wait_through_a_shutdown_that_nothing_has_announced(bed: ProxyBe
         bed.server.start()
         bed.answer(pg2=PRIMARY)
         assert [answer.result() for answer in asked] == 4 * [{NODES["pg2"]}]
+
+
+def test_cancellations_during_a_restart_keep_no_client_from_the_server(bed: ProxyBed):
+    """The case of pgbouncer#328, where each queued cancellation cost one more delay between the pooler's logins."""
+
+    def sleep(session: psycopg.Connection) -> None:
+        with suppress(psycopg.OperationalError):
+            session.execute("select pg_sleep(3600)")
+
+    def cancel(session: psycopg.Connection) -> None:
+        with suppress(psycopg.OperationalError):
+            session.cancel_safe(timeout=HANGS_S)
+
+    bed.start(silence_s=HANGS_S)
+    with ExitStack() as stack:
+        pool = stack.enter_context(ThreadPoolExecutor(81))
+        patient, *impatient = (stack.enter_context(closing(connect(POOLED))) for _ in range(41))
+        sleeping = [pool.submit(sleep, session) for session in impatient]
+        until(lambda: count_pooled(bed, "sv_active") == count_pooled(bed, "cl_waiting") == 20, "a full pool")
+        bed.answer(pg1=None)
+        with drop_packets(f"ip daddr {NODES['pg1']} tcp flags syn", "reject with tcp reset"):
+            cancellations = [pool.submit(cancel, session) for session in impatient]
+            until(lambda: count_pooled(bed, "cl_active_cancel_req", "cl_waiting_cancel_req") >= 20, "the requests")
+            bed.server.stop()
+        bed.server.start()
+        bed.answer(pg1=PRIMARY)
+        asked = pool.submit(ask_all, [patient])
+
+        def is_answered() -> bool:
+            bed.server.sql("select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'PgSleep'")
+            return all(future.done() for future in (asked, *sleeping, *cancellations))
+
+        until(is_answered, "the end of all queries")
+        assert (asked.result(), can_query(POOLED), bed.is_running()) == ({NODES["pg1"]}, True, True)
