@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.real.conftest import Watched
-from tests.real.lab import CLUSTER, INSTANCE, UP_S, RealLab, new_lab, wait_for
+from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, RealLab, new_lab, wait_for
 from tests.real.pairs import start_pair
 from tests.real.test_recovery import ARCHIVE, RESTORE, have_accident
 from tests.stacks.patroni.clusters import EXAMPLE
@@ -20,6 +20,13 @@ pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
 SYNC = "select sync_state from pg_stat_replication"
 FORTY_SEGMENTS = "select pg_logical_emit_message(false, '', ''), pg_switch_wal() from generate_series(1, 40)"
+VIP = "192.168.98.103"
+WATCH_ONLY = """
+nft "table ip only { chain output { type filter hook output priority 0;
+    meta skuid root ip daddr != $0 tcp dport 2379 reject with tcp reset; }; }"
+systemctl restart 'vip-manager@*'
+"""
+"""Restarts vip-manager, which can then reach only etcd's member at the address $0."""
 MORE_NODES = """\
 [clusters.tuchanka2.nodes]
 tuchanka2c = { address = "192.168.98.13", site = "dc1" }
@@ -54,6 +61,25 @@ def test_commits_go_on_without_the_synchronous_standby_which_needs_no_copy(watch
         lab.run("power-off", primary)
         wait_for(lambda: lab.sql(standby, "select pg_is_in_recovery()") == "f", "the promotion", every=1)
         assert lab.sql(standby, "select count(*) from orders") == "2"
+
+
+def test_the_vip_moves_although_vip_manager_watched_the_lost_primarys_etcd(watched: Watched, tmp_path: Path) -> None:
+    """The case of vip-manager#194, where the new primary got the VIP only after a quarter of an hour."""
+    assert watched
+    with start_pair(EXAMPLE.read_text(encoding="utf-8"), tmp_path) as lab:
+        primary, standby = lab.primary, lab.standby
+        etcd = f"192.168.98.{11 + NODES.index(primary)}"
+        lab.execute(standby, "sh", "-ec", WATCH_ONLY, etcd)
+        watching = ("ss", "-Htnp", "state", "established", "dst", f"{etcd}:2379")
+        wait_for(lambda: "vip-manager" in lab.execute(standby, *watching), "vip-manager's connection", every=1)
+        lab.sql(primary, "create user app password 'app'")
+        lab.execute(standby, "nft", "delete table ip only")
+        lab.run("power-off", primary)
+        write = "create temporary table written (); select 1"
+        psql = ("psql", "-XAtqc", write, f"host={VIP} user=app password=app dbname=postgres connect_timeout=2")
+        wait_for(lambda: lab.inside(*psql).stdout.strip() == "1", "a commit through the VIP", every=1)
+        lab.run("restore", primary, seconds=UP_S)
+        assert [node for node in NODES if lab.execute(node, "ip", "address", "show", "to", VIP)] == [standby]
 
 
 def test_two_silent_members_of_five_hide_no_other_answer(watched: Watched, tmp_path: Path) -> None:
