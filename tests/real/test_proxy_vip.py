@@ -7,7 +7,7 @@ import signal
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -21,6 +21,7 @@ from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, VIPS, RealLab, wait_f
 from tests.real.pairs import RECOMMENDED, remove_keys, run_trial, start_pair
 from tests.real.test_routed import HAS_NEW_ROWS, as_client
 from tuchanka.cluster.deployment.folder import StateFolder
+from tuchanka.postgres.clients import POOLER_CONNECT_S
 from tuchanka.stacks.pacemaker.render.fencing import name_commit_fence
 from tuchanka.topology.load import parse
 from tuchanka.trials.faults import network
@@ -34,6 +35,8 @@ PRIMARY_VIP = f'primary_vip = {{ name = "{INSTANCE}", address = "{VIP}" }}\n'
 LISTED = remove_keys(RECOMMENDED, PRIMARY_VIP, reason="as with 'init --pooling transaction'")
 LISTED += f'proxy.machines = {json.dumps(NODES)}\nproxy.pooling = "transaction"\ndatabases.forge.owner = "gitea"\n'
 WITH_VIP = f'{LISTED}proxy.vip = "{VIP}"\n'
+NEW_VIP = "192.168.89.113"
+WITH_NEW_VIP = WITH_VIP.replace(VIP, NEW_VIP)
 TOPOLOGY = parse(WITH_VIP, "pair.toml")
 FAULTS = [
     fault.name for fault in (*proxies.FAULTS, *network.FAULTS) if not unfit(fault, TOPOLOGY, *TOPOLOGY.clusters)
@@ -45,13 +48,14 @@ COUNT_REPLACED = "ls -l /proc/[0-9]*/exe 2> /dev/null | grep -c '/bin/postgres (
 AT_BEGIN = "aborted in command 4 "
 PGBOUNCER, HAPROXY = f"proxy-pgbouncer@{INSTANCE}", f"proxy-haproxy@{INSTANCE}"
 WATCH_ANSWERS = f"""
-has_vip() {{ ip -oneline address show to {VIP} | grep -q .; }}
+vip=$0
+has_vip() {{ ip -oneline address show to $vip | grep -q .; }}
 while read -t 0.05; [ $? -gt 128 ]; do
     began=$EPOCHREALTIME
-    ! has_vip || ! timeout 0.2 bash -c ': < /dev/tcp/{VIP}/{POOLED}' 2> /dev/null || ! has_vip || echo $began
+    ! has_vip || ! timeout 0.2 bash -c ": < /dev/tcp/$vip/{POOLED}" 2> /dev/null || ! has_vip || echo $began
 done
 """
-"""Prints the times at which the node itself accepts a connection at the VIP, until its input ends."""
+"""Prints the times at which the node itself accepts a connection at the address $0, until its input ends."""
 PIPES = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
 
 
@@ -100,27 +104,27 @@ def wait_for_offers(lab: RealLab) -> None:
     )
 
 
-def has_vip(lab: RealLab, node: str) -> bool:
-    return bool(lab.leaders(node)) and VIP in lab.execute(node, "ip", "address", "show", "to", VIP, status=None)
+def has_vip(lab: RealLab, node: str, vip: str = VIP) -> bool:
+    return bool(lab.leaders(node)) and vip in lab.execute(node, "ip", "address", "show", "to", vip, status=None)
 
 
-def find_holder(lab: RealLab) -> tuple[str, str]:
+def find_holder(lab: RealLab, vip: str = VIP) -> tuple[str, str]:
     """Return the node with the VIP, and the other node."""
-    (holder,) = wait_for(lambda: [node for node in NODES if has_vip(lab, node)], "the VIP", every=0.2)
+    (holder,) = wait_for(lambda: [node for node in NODES if has_vip(lab, node, vip)], "the VIP", every=0.2)
     return holder, next(node for node in NODES if node != holder)
 
 
-def ask(lab: RealLab, query: str, port: int = POOLED) -> str:
+def ask(lab: RealLab, query: str, port: int = POOLED, vip: str = VIP) -> str:
     """Ask with the settings that ``uri`` prints, which verify the certificate for the VIP."""
     authority = lab.folder / "secrets/ca.pem"
-    target = f"host={VIP} port={port} connect_timeout=10 sslmode=verify-full sslrootcert={authority}"
+    target = f"host={vip} port={port} connect_timeout=10 sslmode=verify-full sslrootcert={authority}"
     psql = as_client(lab, "timeout", "20", "psql", "-XAtq", target, "-c", query)
     return subprocess.run(psql, stdout=subprocess.PIPE, text=True, check=False).stdout.strip()
 
 
-def wait_for_writes(lab: RealLab) -> None:
+def wait_for_writes(lab: RealLab, vip: str = VIP) -> None:
     write = "update pgbench_branches set bbalance = 0 returning 1"
-    wait_for(lambda: ask(lab, write) == "1", "a commit through the VIP", seconds=60, every=0.5)
+    wait_for(lambda: ask(lab, write, vip=vip) == "1", "a commit through the VIP", seconds=60, every=0.5)
 
 
 def switch_over(lab: RealLab) -> None:
@@ -142,18 +146,21 @@ def update_package(lab: RealLab, package: str) -> None:
 
 
 @contextmanager
-def run_pgbench(lab: RealLab, *options: str, may_be_closed: bool = False) -> Iterator[None]:
+def run_pgbench(
+    lab: RealLab, *options: str, may_be_closed: bool = False, hosts: Sequence[str] = (VIP,)
+) -> Iterator[None]:
     """Run clients without retries, none of which may get an error; with ``-C``, none keeps a connection.
 
     Clients that ``may_be_closed`` may fail, but only at the beginning of a transaction.
     """
-    bench = ("pgbench", "-nN", "-c4", "-j4", "-R8", "-T36000", "-Mextended", "-h", VIP, "-p", str(POOLED), *options)
+    target = f"host={','.join(hosts)} port={POOLED} connect_timeout={POOLER_CONNECT_S}"
+    bench = ("pgbench", "-nN", "-c4", "-j4", "-R8", "-T36000", "-Mextended", *options, target)
     with (
         tempfile.TemporaryFile("w+") as output,
         subprocess.Popen(as_client(lab, *bench), stdout=output, stderr=output) as clients,
     ):
         try:
-            wait_for(lambda: ask(lab, HAS_NEW_ROWS) == "t", "the clients")
+            wait_for(lambda: ask(lab, HAS_NEW_ROWS, vip=hosts[0]) == "t", "the clients")
             yield
             clients.send_signal(signal.SIGALRM)  # as at the end of -T
             status = clients.wait(HANGS_S)
@@ -285,16 +292,21 @@ def test_planned_stop_of_a_proxy_moves_the_vip_for_good(lab: RealLab, unit: str)
 
 @pytest.mark.parametrize("role", ["standby", "primary"])
 def test_fault_of_the_network_never_leaves_two_nodes_answering(lab: RealLab, role: str) -> None:
-    holder, other = find_holder(lab)
-    if lab.in_role(role) != holder:
+    if lab.in_role(role) != find_holder(lab)[0]:
         switch_over(lab)
+    cut_off_holder(lab, VIP)
+
+
+def cut_off_holder(lab: RealLab, vip: str) -> None:
+    """The node with the VIP stops answering before the other node begins, and then rejoins."""
+    holder, other = find_holder(lab, vip)
     with ExitStack() as stack:
-        commands = (lab.argv_on(node, "bash", "-c", WATCH_ANSWERS) for node in (holder, other))
+        commands = (lab.argv_on(node, "bash", "-c", WATCH_ANSWERS, vip) for node in (holder, other))
         old, new = (stack.enter_context(subprocess.Popen(argv, **PIPES)) for argv in commands)
         assert float(old.stdout.readline())
         lab.run("fault", "inject", "cut-from-cluster", holder)
-        wait_for(lambda: has_vip(lab, other) and not has_vip(lab, holder), "the VIP's move", seconds=60, every=0.5)
-        wait_for_writes(lab)
+        wait_for(lambda: has_vip(lab, other, vip) and not has_vip(lab, holder, vip), "a move", seconds=60, every=0.5)
+        wait_for_writes(lab, vip)
         on_old, on_new = ([*map(float, watch.communicate("", HANGS_S)[0].split())] for watch in (old, new))
     assert max(on_old) < min(on_new)
     fencing = lab.execute(other, "journalctl", "--boot", "--identifier=pacemaker-fenced")
@@ -303,7 +315,7 @@ def test_fault_of_the_network_never_leaves_two_nodes_answering(lab: RealLab, rol
     )
     lab.run("fault", "heal")
     lab.run("up", seconds=UP_S)
-    assert find_holder(lab) == (other, holder)
+    assert find_holder(lab, vip) == (other, holder)
 
 
 def test_fault_of_the_power_fails_the_next_query_of_an_idle_client(lab: RealLab) -> None:
@@ -342,6 +354,60 @@ def test_trial_passes_with_one_node_answering(lab: RealLab, fault: str, tmp_path
     assert frozenset(NODES) not in answering
     if fault in {"proxy-hung", "cut-from-cluster", "unlink"}:
         assert frozenset({other}) in answering
+
+
+def kill_apply(lab: RealLab, text: str, *, after: str) -> None:
+    running = lab.start(*prepare_apply(lab, text), "--prune")
+    running.wait_for(lambda: running.says("✓", after), f"the step {after}")
+    running.kill()
+    sys.stdout.write(f"{running.output}\n")
+
+
+def apply_under_load(lab: RealLab, text: str, *options: str, old: str, new: str) -> None:
+    """Clients that know both addresses get no error, and only the new address is left."""
+    with run_pgbench(lab, "-C", hosts=(old, new)):
+        running = lab.start(*prepare_apply(lab, text), "--prune", *options)
+        status = running.end()
+        sys.stdout.write(f"{running.output}\n")
+        assert not status
+    assert_only_address(lab, new)
+
+
+def assert_only_address(lab: RealLab, vip: str) -> None:
+    shown = "".join(lab.execute(node, "ip", "-4", "-oneline", "address") for node in NODES)
+    assert re.findall(rf"inet ((?:{VIP}|{NEW_VIP})/\d+)", shown) == [f"{vip}/24"]
+    assert ask(lab, "select 1", POOLED, vip) == ask(lab, "select 1", UNPOOLED, vip) == "1"
+    assert "nothing differs" in lab.run("plan").stdout
+
+
+def test_planned_apply_changes_the_address_and_resumes_after_a_kill(lab: RealLab) -> None:
+    with open_session(lab, UNPOOLED, "select 1;") as psql:
+        apply_under_load(lab, WITH_NEW_VIP, old=VIP, new=NEW_VIP)
+        assert "administrator command" in psql.communicate("select 1;\n", HANGS_S)[0]
+    kill_apply(lab, WITH_VIP, after="interim VIP")
+    lab.run(*prepare_apply(lab, WITH_VIP), "--resume", "--prune", seconds=UP_S)
+    assert_only_address(lab, VIP)
+
+
+def test_fault_of_the_power_while_both_addresses_are_served_and_a_revert(lab: RealLab) -> None:
+    holder, other = find_holder(lab)
+    if lab.primary != holder:
+        switch_over(lab)
+    kill_apply(lab, WITH_NEW_VIP, after="new VIP")
+    assert [ask(lab, "select 1", port, vip) for vip in (VIP, NEW_VIP) for port in (POOLED, UNPOOLED)] == 4 * ["1"]
+    lab.run("power-off", holder)
+    wait_for_writes(lab)
+    assert not has_vip(lab, other, NEW_VIP)
+    lab.run("up", seconds=UP_S)
+    lab.run(*prepare_apply(lab, WITH_VIP), "--revert", "--prune", seconds=UP_S)
+    assert_only_address(lab, VIP)
+
+
+def test_fault_of_the_network_once_the_cib_has_the_new_address_and_a_revert(lab: RealLab) -> None:
+    kill_apply(lab, WITH_NEW_VIP, after="share")
+    cut_off_holder(lab, NEW_VIP)
+    wait_for_offers(lab)
+    apply_under_load(lab, WITH_VIP, "--revert", old=NEW_VIP, new=VIP)
 
 
 def test_planned_apply_removes_and_adds_the_vip(lab: RealLab) -> None:

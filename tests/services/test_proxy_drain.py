@@ -109,7 +109,7 @@ def test_the_units_stop_holds_only_the_port_of_a_running_pgbouncer(
 
 
 def test_a_new_connection_to_the_vip_waits_instead_of_failing(proxy: ProxyBed):
-    settings = replace(control.read_settings(proxy.names), address="192.168.71.22", vip=PROXY)
+    settings = replace(control.read_settings(proxy.names), address="192.168.71.22", vips=["192.168.71.100", PROXY])
     drain.hold_connections(proxy.names, settings, PORTS)
     with socket.socket() as client:
         client.settimeout(0)

@@ -21,7 +21,7 @@ from tuchanka.api.checking import check_topology
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.node.proxy import address
-from tuchanka.services.proxy.service import ends_sessions
+from tuchanka.services.proxy.service import RELOAD, ends_sessions
 from tuchanka.stacks.pacemaker.render.pcs import scripts
 from tuchanka.topology.endpoint import find_endpoint, find_unpooled_endpoint
 from tuchanka.topology.load import parse
@@ -69,13 +69,9 @@ def test_a_vip_that_cannot_work_is_an_error(old: str, new: str, words: str):
     assert any(found.where.endswith("proxy.vip") and words in found.what for found in findings), findings
 
 
-@pytest.mark.parametrize(
-    ("text", "code"),
-    [(LISTED, "needs-prune"), (TEXT.replace(VIP, "192.168.88.104"), "key-unchangeable")],
-    ids=["removed", "changed"],
-)
-def test_apply_does_not_take_the_vip_from_its_clients_unasked(text: str, code: str):
-    with raises_code(DeploymentError, code):
+@pytest.mark.parametrize("text", [LISTED, TEXT.replace(VIP, "192.168.88.104")], ids=["removed", "changed"])
+def test_apply_does_not_take_the_vip_from_its_clients_unasked(text: str):
+    with raises_code(DeploymentError, "needs-prune"):
         list_steps(TOPOLOGY, parse(text, "t.toml"))
 
 
@@ -98,7 +94,7 @@ class Offering:
         monkeypatch.setattr(address, "has_vip", lambda _: self.is_holder)
         monkeypatch.setattr(address, "find_pooler_port", lambda _: self.port)
         monkeypatch.setattr(address, "subprocess", Mock(Popen=lambda argv, **_: self.values.append(argv[-1])))
-        self.proxy.configure(vip=VIP)
+        self.proxy.configure(vips=[VIP])
         self.offer = address.VipOffer(self.proxy.names, self.proxy.settings, self.proxy.console)
 
     def wait_for(self, value: str, *, has_primary: bool = True) -> float:
@@ -145,9 +141,30 @@ def test_a_stopped_pgbouncer_gives_up_sooner_than_a_silent_one(node: Offering):
 def test_a_release_that_no_one_answers_fails_and_ends_by_itself(node: Offering):
     node.is_holder = True
     node.wait_for("1")
-    assert not address.release_vip(node.proxy.names, VIP)
+    assert not address.release_vip(node.proxy.names, [VIP])
     assert node.wait_for("0") < 0.2
     assert node.wait_for("1") < 2
+
+
+@pytest.mark.parametrize(
+    ("started", "wanted", "verb"),
+    [
+        (",10.0.0.2", ",10.0.0.2,10.0.0.21", "restart"),
+        (",10.0.0.2,10.0.0.21", ",10.0.0.2,10.0.0.21", "reload"),
+        (",10.0.0.2,10.0.0.21", ",10.0.0.2", "reload"),
+        (",10.0.0.2,10.0.0.21", ",10.0.0.21", "reload"),
+        (",10.0.0.21", ",10.0.0.2", "restart"),
+        (",10.0.0.2", "", "restart"),
+        ("", "", "reload"),
+    ],
+)
+def test_pgbouncer_does_not_restart_to_drop_a_former_address(tmp_path: Path, started: str, wanted: str, verb: str):
+    files = {"etc/tuchanka/proxy/shop/haproxy.cfg": "", "etc/tuchanka/proxy/shop/pgbouncer.ini": wanted}
+    for path, vips in (*files.items(), ("run/proxy-pgbouncer-shop/started.ini", started)):
+        (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / path).write_text(f"listen_addr = 10.0.0.1{vips}\nlisten_port = 5532\n")
+    script = 'systemctl() { echo "$@"; }\n' + re.sub(r"/(etc|run|usr)/", rf"{tmp_path}\g<0>", RELOAD)
+    assert f"{verb} proxy-pgbouncer@shop" in subprocess.check_output(["sh", "-ec", script], text=True).splitlines()
 
 
 def place_vip(offers: dict[str, str]) -> list[str]:

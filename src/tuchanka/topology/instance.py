@@ -296,8 +296,10 @@ class Instance:
 
     @property
     def vips(self) -> tuple[Vip, ...]:
-        """The servers' VIPs, then the proxies' VIP."""
-        return (*self.server_vips, self.proxy_vip) if self.proxy_vip else self.server_vips
+        """The servers' VIPs, then the proxies' VIP with each of its addresses."""
+        if not (self.proxy and self.proxy_vip):
+            return self.server_vips
+        return (*self.server_vips, *(Vip(self.proxy_vip.name, address) for address in self.proxy.vip_addresses))
 
     @property
     def paths(self) -> InstancePaths:

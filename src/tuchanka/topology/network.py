@@ -165,6 +165,13 @@ class Proxy:
         str | None, Key("a local PEM file with the CAs by which PgBouncer verifies the servers", "FileOrVariable")
     ] = None
     has_explicit_pool_size: bool = False
+    other_vips: tuple[IPv4Address, ...] = ()
+    """The VIP's other addresses, for the files of the time in which ``apply`` changes ``vip``."""
+
+    @property
+    def vip_addresses(self) -> tuple[IPv4Address, ...]:
+        """Each address that the VIP may have."""
+        return (self.vip, *self.other_vips) if self.vip else ()
 
     @property
     def tls_files(self) -> dict[str, str]:

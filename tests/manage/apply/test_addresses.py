@@ -11,6 +11,7 @@ import pytest
 from tests.manage.apply.test_timeouts import plan_between
 from tests.postgres.recording import RecordingNode
 from tests.real.test_apply_addresses import NEW, NEW_READ, OLD, OLD_READ, PAIR, PATRONI, TRIO
+from tests.real.test_proxy_vip import WITH_NEW_VIP, WITH_VIP
 from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.stack import machine_files
@@ -23,6 +24,7 @@ from tuchanka.manage.apply.planning.compare import WantedSettings, compare_files
 from tuchanka.manage.apply.planning.membership import narrow_to_stable_part
 from tuchanka.manage.apply.planning.model import Difference, Plan
 from tuchanka.manage.apply.planning.observe import Observed, ObservedFile
+from tuchanka.manage.apply.planning.scope import find_refused_keys
 from tuchanka.manage.apply.planning.server import Line, Server, Setting
 from tuchanka.manage.apply.planning.wanted import parse_settings, render_wanted
 from tuchanka.manage.apply.steps.addresses import WithAllAddresses
@@ -77,6 +79,42 @@ def test_the_new_address_is_accepted_and_served_before_the_old_address_is_draine
     )
 
 
+def test_the_proxies_interim_address_is_gone_before_the_cib_has_that_address():
+    steps, files = decide(WITH_VIP, WITH_NEW_VIP), ("haproxy.cfg", "pgbouncer.ini", "krogan2.json")
+    for file in files:
+        assert_order(
+            steps,
+            *("CertifyAllAddresses", f"all {file}", "ServeNewAddresses", "DrainOldAddresses"),
+            *("RemoveInterimAddresses", "ChangeSharedConfiguration", "ReleaseOldAddresses", file),
+        )
+    outage = predict_outages(make_plan(read(WITH_VIP), read(WITH_NEW_VIP)), steps, read(WITH_NEW_VIP))["tuchanka2"]
+    assert all(words in outage for words in (f"clients of {OLD} are cut off", "get 5 s", f"clients of {NEW} wait"))
+
+
+def test_the_proxies_and_the_lease_have_both_addresses_meanwhile():
+    was, now = read(WITH_VIP), read(WITH_NEW_VIP)
+    between = with_all_addresses(now, [was])
+    files = machine_files(between, NODE)
+    having_both = {PurePath(path).name for path, file in files.items() if OLD in file.content and NEW in file.content}
+    assert having_both >= {"haproxy.cfg", "pgbouncer.ini", "settings.json", "krogan2.json", "helpers.conf"}
+    assert with_all_addresses(was, [was, now]) == between, "a revert passes through the same files"
+    assert not narrow_to_stable_part(now, [was]).clusters[0].instances[0].proxy_vip, "a drain would move the VIP"
+
+
+@pytest.mark.parametrize(
+    ("now", "hint"),
+    [
+        (f"{WITH_NEW_VIP}proxy.pool_size = 5\n", "a separate apply"),
+        (f'{WITH_NEW_VIP}primary_vip = "{NEW_READ}"\n', "a separate apply"),
+        (f'{WITH_NEW_VIP}standby_vips = ["{OLD}"]\n', "remove the VIP with one"),
+    ],
+    ids=["setting", "primary VIP", "reused"],
+)
+def test_the_proxies_vip_changes_alone(now: str, hint: str):
+    refused = dict(find_refused_keys(read(WITH_VIP), read(now)))
+    assert hint in refused["clusters.tuchanka2.instances.krogan2.proxy.vip"]
+
+
 def test_vip_manager_changes_between_the_drain_and_the_release():
     steps = decide(PATRONI, PATRONI.replace(OLD, NEW))
     assert_order(
@@ -84,7 +122,7 @@ def test_vip_manager_changes_between_the_drain_and_the_release():
     )
 
 
-@pytest.mark.parametrize("text", [PAIR, TRIO, PATRONI], ids=["pair", "trio", "patroni"])
+@pytest.mark.parametrize("text", [PAIR, TRIO, PATRONI, WITH_VIP], ids=["pair", "trio", "patroni", "proxies"])
 def test_each_file_gets_its_final_content(text: str):
     now = text.replace(OLD, NEW).replace(OLD_READ, NEW_READ)
     asked = {(name, path) for name, paths in make_plan(read(text), read(now)).asked.items() for path in paths}

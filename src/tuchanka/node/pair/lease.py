@@ -34,7 +34,7 @@ def render_rules(settings: Settings, links: list[int]) -> str:
     return RULES.substitute(
         table=TABLE.format(instance=settings.instance),
         links=", ".join(map(str, links)),
-        vip=settings.proxy_vip or NO_VIP,
+        vips=", ".join(settings.proxy_vips) or NO_VIP,
         recent=f"{min(settings.lease_ms // 3, LONGEST_RECENT_MS)}ms",
         lease=f"{settings.lease_ms}ms",
         granted=f"{settings.lease_ms + MARGIN_MS}ms",
@@ -84,7 +84,7 @@ class Lease:
         if (rules != self._loaded or is_missing) and self._run_nft(rules + gate * (is_missing and self._was_gated)):
             self._loaded = rules
         is_gated, is_valid = self.is_gated(), self.is_valid()
-        if self.settings.proxy_vip:
+        if self.settings.proxy_vips:
             self._keep_vip_gate(is_valid=is_valid, was_removed=is_missing)
         if self.copy.is_sole() or (is_valid and self.copy.is_standby()):
             self.admit_clients()

@@ -80,7 +80,8 @@ class Settings:
     ``standby_names`` is the value of ``synchronous_standby_names`` in postgresql.conf. The primary goes on alone when
     its standby has not confirmed a commit for ``patience_s``; a standby that makes progress gets ``max_wait_s``.
     A fenced peer is kept out of Corosync for ``reset_s``.
-    With the commit fence, a primary has a lease of ``lease_ms``, and so has the node with the ``proxy_vip``.
+    With the commit fence, a primary has a lease of ``lease_ms``, and so has the node with the proxies' VIP,
+    which has one of the addresses in ``proxy_vips``.
     ``all_instances`` are those of the cluster if all of them are pairs, and is empty otherwise.
     """
 
@@ -97,7 +98,7 @@ class Settings:
     failover_slots: bool = False
     max_wait_s: int = 0
     lease_ms: int = 0
-    proxy_vip: str = ""
+    proxy_vips: tuple[str, ...] = ()
 
 
 def find_settings_file(instance: str) -> str:
@@ -108,7 +109,7 @@ def find_settings_file(instance: str) -> str:
 def write_settings(settings: Settings) -> str:
     """Return the text of the settings file."""
     fields = asdict(settings)
-    for key in ("lease_ms", "proxy_vip"):
+    for key in ("lease_ms", "proxy_vips"):
         if not fields[key]:  # the previous release rejects that key
             del fields[key]
     return json.dumps(fields, indent=2) + "\n"
@@ -117,4 +118,6 @@ def write_settings(settings: Settings) -> str:
 def read_settings(text: str) -> Settings:
     """Read what ``write_settings`` wrote."""
     fields = json.loads(text)
-    return Settings(**{**fields, "all_instances": tuple(fields["all_instances"])})
+    for key in ("all_instances", "proxy_vips"):
+        fields[key] = tuple(fields.get(key, ()))
+    return Settings(**fields)

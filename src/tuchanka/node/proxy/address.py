@@ -8,7 +8,7 @@ import math
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from tuchanka.node.proxy.drain import HOLD_S, LOOK_EVERY_S, find_pooler_port
@@ -23,10 +23,10 @@ WORKING_S = 3.0
 ASK_EVERY_S, REPEAT_S, COMMAND_S = 0.5, 2.0, 5.0
 
 
-def has_vip(vip: str) -> bool:
-    """Say whether an interface of this machine has the address."""
-    show = ["ip", "-oneline", "address", "show", "to", vip]
-    return bool(subprocess.run(show, capture_output=True, timeout=COMMAND_S, check=True).stdout)
+def has_vip(vips: Sequence[str]) -> bool:
+    """Say whether an interface of this machine has any of the VIP's addresses."""
+    commands = (["ip", "-oneline", "address", "show", "to", vip] for vip in vips)
+    return any(subprocess.run(show, capture_output=True, timeout=COMMAND_S, check=True).stdout for show in commands)
 
 
 def decide_offer(*, is_offered: bool, working_s: float, failing_s: float, is_holder: Callable[[], bool]) -> bool:
@@ -36,15 +36,15 @@ def decide_offer(*, is_offered: bool, working_s: float, failing_s: float, is_hol
     return working_s >= WORKING_S or (working_s > 0 and is_holder())
 
 
-def release_vip(names: ProxyNames, vip: str) -> bool:
+def release_vip(names: ProxyNames, vips: Sequence[str]) -> bool:
     """Have the watch withdraw its offer for ``HOLD_S``, and say whether the VIP has left before that has ended."""
-    if not (vip and has_vip(vip)):
+    if not has_vip(vips):
         return True
     end = time.monotonic() + HOLD_S
     new = Path(f"{names.release_mark}.new")
     new.write_text(str(end), encoding="utf-8")
     new.replace(names.release_mark)
-    while has_vip(vip):
+    while has_vip(vips):
         if time.monotonic() > end - 1:
             return False
         time.sleep(LOOK_EVERY_S)
@@ -85,7 +85,7 @@ class VipOffer:
             is_offered=self._is_offered,
             working_s=now - self._failed_at,
             failing_s=now - self._worked_at,
-            is_holder=lambda: has_vip(settings.vip),
+            is_holder=lambda: has_vip(settings.vips),
         )
         # A watch that has just been restarted leaves the attribute alone until it knows more.
         if self._is_offered or self._sent is not None or now - self._worked_at > HOLDER_FAILING_S:
@@ -107,7 +107,7 @@ class VipOffer:
             self._sender.kill()
             self._sender.wait()
         if is_offered != self._sent:
-            sys.stderr.write(f"this proxy {'can' if is_offered else 'should not'} have {self._settings.vip}\n")
+            sys.stderr.write(f"this proxy {'can' if is_offered else 'should not'} have the VIP\n")
         update = ["/usr/sbin/attrd_updater", "--name", self._names.attribute, "--update", str(int(is_offered))]
         self._sender = subprocess.Popen(update, stderr=subprocess.DEVNULL)  # it fails while Pacemaker is stopped
         self._sent, self._sent_at = is_offered, time.monotonic()

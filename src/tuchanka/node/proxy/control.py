@@ -143,7 +143,7 @@ def prepare_start(names: ProxyNames, settings: Settings) -> None:
     """Prepare the machine for a start or a reload of HAProxy, which also precedes PgBouncer's start."""
     prepare_route(names, settings)
     hold_connections(names, settings, ())  # HAProxy may take over the port of a stopped PgBouncer
-    if settings.vip:  # both listen on the VIP while another node has it
+    if settings.vips:  # both listen on the VIP while another node has it
         NONLOCAL_BIND.write_text("1\n", encoding="utf-8")
 
 
@@ -160,9 +160,9 @@ def run_drain_verb(names: ProxyNames, settings: Settings, verb: str) -> str:
         return ""
     if verb == "release":
         hold_connections(names, settings, ports)
-        has_left = release_vip(names, settings.vip)
+        has_left = release_vip(names, settings.vips)
         hold_connections(names, settings, ports)  # until the clients know the VIP's new node
-        return "" if has_left else f"no other proxy has taken {settings.vip}"
+        return "" if has_left else f"no other proxy has taken {' or '.join(settings.vips)}"
     if verb == "stop" and not os.environ.get("MAINPID"):  # systemd also calls this after PgBouncer has exited
         return ""
     is_drained = drain_pooler(names, settings, ports if verb == "drain" else ())

@@ -41,8 +41,8 @@ def render_hold(names: ProxyNames, settings: Settings, ports: Collection[int]) -
         f"set held {{ type inet_service; flags timeout; elements = {{ {elements} }}; }}",
         f"chain input {{ type filter hook input priority -10; {refuse}; }}",
     ]
-    if settings.vip:
-        drop = f"ip daddr {settings.vip} {is_new} drop"
+    if settings.vips:
+        drop = f"ip daddr {{ {', '.join(settings.vips)} }} {is_new} drop"
         parts.append(f"chain prerouting {{ type filter hook prerouting priority -10; {drop}; }}")
     return f"{script}{table} {{ {'; '.join(parts)}; }}\n"
 

@@ -26,9 +26,10 @@ class Settings:
     """The file settings.json. ``nodes`` maps names to addresses, and ``budget`` is 0 without pooling.
 
     A proxy ends its sessions when it has not reached a primary for ``silence_s``. Planned work waits ``pause_s``
-    for a transaction. ``vip`` is the proxies' VIP, if this machine can have it. ``pool_sizes`` has the databases with
-    their own size, and ``user_limit`` is PgBouncer's ``max_user_connections``. ``read_port`` is 0 if there is none.
-    It leads to the nodes and ``replicas``, for which ``streams`` has the application names of their WAL receivers.
+    for a transaction. ``vips`` has the address of the proxies' VIP, if this machine can have it; while that address
+    is being changed, it has the old and the new address. ``pool_sizes`` has the databases with their own size, and
+    ``user_limit`` is PgBouncer's ``max_user_connections``. ``read_port`` is 0 if there is none. It leads to the nodes
+    and ``replicas``, for which ``streams`` has the application names of their WAL receivers.
     """
 
     address: str
@@ -41,7 +42,7 @@ class Settings:
     pool_size: int
     idle_timeout: str
     pause_s: int = 5
-    vip: str = ""
+    vips: list[str] = field(default_factory=list)
     user_limit: str = "0"
     pool_sizes: dict[str, int] = field(default_factory=dict)
     read_port: int = 0

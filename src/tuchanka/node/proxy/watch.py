@@ -232,7 +232,7 @@ def watch_haproxy(names: ProxyNames, settings: Settings, console: Session) -> No
     offer, primary_port = VipOffer(names, settings, console), PrimaryPort(names, settings)
     while True:
         is_settled = watch.look()
-        if settings.vip:
+        if settings.vips:
             offer.look(has_primary=primary_port.is_open() and is_settled)
         if settings.budget:
             limiter.look(is_holding=watch.hold.is_holding)

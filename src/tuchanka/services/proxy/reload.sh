@@ -23,7 +23,10 @@ for folder in /etc/tuchanka/proxy/*; do
     if systemctl is-active --quiet "proxy-pgbouncer@$instance"; then
         started=/run/proxy-pgbouncer-$instance/started.ini
         [ -e "$started" ] || runuser -u postgres -- cp "$folder/pgbouncer.ini" "$started"
-        [ "$(list_fixed "$started")" = "$(list_fixed "$folder/pgbouncer.ini")" ] && verb=reload || verb=restart
+        # A PgBouncer that listens on the VIP may go on listening on the VIP's former address, which no node gets.
+        vip=$(sed -n 's/^listen_addr = [^,]*,//p' "$folder/pgbouncer.ini")
+        running=$(list_fixed "$started" | sed -E "/^listen_addr = .*,$vip(,|\$)/s/,.*/,$vip/")
+        [ "$running" = "$(list_fixed "$folder/pgbouncer.ini")" ] && verb=reload || verb=restart
         systemctl "$verb" "proxy-pgbouncer@$instance"
     fi
     ! systemctl is-active --quiet "proxy-haproxy@$instance" || systemctl restart "proxy-watch@$instance"

@@ -79,7 +79,7 @@ def _render_instance(topology: Topology, machine: str, instance: Instance, proxy
         pool_size=proxy.pool_size,
         idle_timeout=of_pgbouncer["server_idle_timeout"],
         pause_s=proxy.pause_s,
-        vip=str(proxy.vip) if proxy.vip and topology.is_node(machine) else "",
+        vips=[*map(str, proxy.vip_addresses)] if topology.is_node(machine) else [],
         user_limit=of_pgbouncer.get("max_user_connections", "0"),
         pool_sizes=list_pool_sizes(instance),
         read_port=proxy.read_port or 0,
@@ -90,7 +90,7 @@ def _render_instance(topology: Topology, machine: str, instance: Instance, proxy
     tls = {"certificate_file": TLS_CERTIFICATE, "key_file": TLS_KEY, "ca_file": LAB_CA}
     values = asdict(settings) | {
         "instance": instance,
-        "addresses": [*filter(None, (settings.address, settings.vip))],
+        "addresses": [settings.address, *settings.vips],
         "source": topology.machine(machine).address,
         "proxy": proxy,
         "names": names,

@@ -98,7 +98,7 @@ USAGES = {
     f"{helpers.UNITS}/corosync.service.d/": ChangeImpact("stack"),
     **dict.fromkeys(REJOIN_PATHS, ChangeImpact("nothing", activation=ACTIVATE_REJOIN)),
     **dict.fromkeys(ROLE_CHECK_PATHS, ChangeImpact("service", activation=RESTART_ROLE_CHECKS)),
-    **dict.fromkeys(PAIR_PATHS, ChangeImpact("service", activation=RESTART_KEEPERS)),
+    **dict.fromkeys(PAIR_PATHS, ChangeImpact("service", activation=RESTART_KEEPERS, lists_vips=True)),
     **dict.fromkeys((*WITHDRAWAL_PATHS, *GUARD_PATHS), ChangeImpact("nothing", activation="systemctl daemon-reload")),
     **dict.fromkeys(OF_HELPERS, RELOAD_HELPERS),
     helpers.SETTINGS: replace(RELOAD_HELPERS, lists_vips=True),

@@ -116,7 +116,7 @@ def test_the_proxies_vip_needs_the_lease_unless_its_node_has_the_sole_copy(sides
     host = Mock(has_table=has_table, has_element=has_element, run_command=run_nft, read_clock=float)
     host.read_corosync_conf.return_value = ""
     copy = Mock(host=host, **{"is_sole.return_value": False})
-    lease = Lease(replace(SETTINGS, lease_ms=1500, proxy_vip=VIP), copy)
+    lease = Lease(replace(SETTINGS, lease_ms=1500, proxy_vips=("192.0.2.99", VIP)), copy)
 
     def is_answering() -> bool:
         holder.call(lease.keep)

@@ -7,9 +7,10 @@ removes it even if ``apply`` is killed. The refusal of new connections expires i
 
 import re
 import time
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Address
+from pathlib import Path
 
 from tuchanka.base.quoting import literal
 from tuchanka.base.waiting import paced, together, wait_until
@@ -20,14 +21,27 @@ from tuchanka.topology.instance import Instance
 
 DRAIN_S, SWITCH_S = 30, 45
 """The time for transactions at an old address, and for the stack to change a VIP after that."""
+GAP_S = 15
+"""The time for the stack to start a new address after the interim address was removed."""
 INTERIM_PREFIX = 32
-TABLE = "table inet tuchanka-old-vips"
+ANNOUNCE = Path(__file__).with_name("announce_address.pl").read_text(encoding="utf-8")
+OLD_TABLE, NEW_TABLE = "table inet tuchanka-old-vips", "table inet tuchanka-new-vips"
 REFUSE = """\
-{table} {{
+{{
     set endpoints {{ type ipv4_addr . inet_service; flags timeout; elements = {{ {elements} }}; }}
     chain input {{
         type filter hook input priority filter - 1;
         ip daddr . tcp dport @endpoints tcp flags & (syn | ack) == syn reject with tcp reset
+    }}
+}}
+"""
+# This chain comes before the resets of vips.nft.
+DELAY = """\
+{{
+    set addresses {{ type ipv4_addr; flags timeout; elements = {{ {elements} }}; }}
+    chain prerouting {{
+        type filter hook prerouting priority filter - 1;
+        ip daddr @addresses fib daddr type != local drop
     }}
 }}
 """
@@ -87,6 +101,12 @@ async def serve_interim_address(nodes: Sequence[Node], old: IPv4Address, new: IP
         add = ["ip", "address", "replace", f"{new}/{wanted.prefix}", "dev", wanted.interface]
         holder = next(node for node in nodes if node.name == wanted.node)
         await holder.run([*add, "valid_lft", lifetime, "preferred_lft", lifetime])
+        await holder.run(["perl", "-e", ANNOUNCE, wanted.interface, str(new)])
+
+
+async def remove_interim_address(nodes: Sequence[Node], new: IPv4Address) -> None:
+    """Remove a VIP's ``new`` address from the nodes, except where the stack has put it."""
+    await _remove_address(nodes, new, [place for place in await locate_address(nodes, new) if place.is_interim])
 
 
 async def end_interim_address(nodes: Sequence[Node], new: IPv4Address) -> None:
@@ -98,7 +118,7 @@ async def end_interim_address(nodes: Sequence[Node], new: IPv4Address) -> None:
     await wait_until(
         is_placed, deadline_s=READY_S, interval_s=0.5, what=f"the start of the VIP {new}", hint=SEE_STATUS
     )
-    await _remove_address(nodes, new, [place for place in await locate_address(nodes, new) if place.is_interim])
+    await remove_interim_address(nodes, new)
 
 
 async def release_address(nodes: Sequence[Node], instance: Instance, old: IPv4Address) -> None:
@@ -116,11 +136,25 @@ async def _remove_address(nodes: Sequence[Node], address: IPv4Address, places: C
             await node.run(["sh", "-c", script, f"{address}/{place.prefix}", place.interface])
 
 
-async def refuse_connections(nodes: Sequence[Node], ports: Mapping[IPv4Address, int]) -> None:
-    """For a limited time, have the nodes reset new connections to these addresses and ports, and to no others."""
-    timeout = f"timeout {paced(DRAIN_S + SWITCH_S):.0f}s"
-    elements = ", ".join(f"{address} . {port} {timeout}" for address, port in ports.items())
-    rules = f"{TABLE}\ndelete {TABLE}\n" + (REFUSE.format(table=TABLE, elements=elements) if ports else "")
+async def refuse_connections(nodes: Sequence[Node], ports: Collection[tuple[IPv4Address, int]], seconds: int) -> None:
+    """For ``seconds``, have the nodes reset new connections to these addresses and ports, and to no others."""
+    await _load_table(nodes, OLD_TABLE, REFUSE, [f"{address} . {port}" for address, port in ports], seconds)
+
+
+async def delay_packets(nodes: Sequence[Node], vips: Collection[IPv4Address]) -> None:
+    """For ``GAP_S``, have each node drop the packets for those of these addresses that it lacks, and for no others.
+
+    TCP repeats them, so connections outlast the time in which no node has their address.
+    """
+    await _load_table(nodes, NEW_TABLE, DELAY, [*map(str, vips)], GAP_S)
+
+
+async def _load_table(nodes: Sequence[Node], table: str, body: str, elements: Sequence[str], seconds: int) -> None:
+    """Replace a table of nftables, whose ``elements`` expire after ``seconds``; without any, delete the table."""
+    rules = f"{table}\ndelete {table}\n"
+    if elements:
+        expiring = ", ".join(f"{element} timeout {paced(seconds):.0f}s" for element in elements)
+        rules += f"{table} {body.format(elements=expiring)}"
     await together(*(node.run(["sh", "-ec", LOAD_RULES, "nft"], stdin=rules.encode()) for node in nodes))
 
 

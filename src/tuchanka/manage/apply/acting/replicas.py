@@ -8,6 +8,7 @@ from tuchanka.base.waiting import wait_until
 from tuchanka.cluster.contract.stack import find_primary_node, machine_files
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Note, Progress
+from tuchanka.cluster.deployment.secrets import certificate_files
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.replicas import keepers
 from tuchanka.cluster.replicas.marks import FORGET
@@ -40,6 +41,15 @@ async def update_replicas(deployment: Lab | Servers, names: Iterable[str], progr
             await make_ready(deployment.machine(name))
         with progress.step("replica", name) as note:
             await _update_replica(deployment, name, note)
+
+
+async def certify_replica(deployment: Lab | Servers, name: str) -> None:
+    """Give a replica that is installed its current certificate; sessions continue."""
+    topology, machine = deployment.topology, deployment.machine(name)
+    if deployment.made(name) and await keepers.read_mark(machine, files.SETTINGS):
+        certificate = certificate_files(deployment.folder, topology, topology.machine(name))
+        await write_files(machine, topology, certificate.keys(), certificate)
+        await machine.run(["systemctl", "try-reload-or-restart", files.SERVER.format("*")])
 
 
 async def _update_replica(deployment: Lab | Servers, name: str, note: Note) -> None:

@@ -3,6 +3,9 @@
 The certificates and the servers accept both addresses first, and the standbys stop following the VIP. So a failover
 works whichever address the stack has, also after ``apply`` was killed. The new address is served before the old
 address is drained. The stack changes next, and the files for only the new address come last.
+
+The proxies and the commit fence's lease also get both addresses first. The proxies' VIP can move at any moment, so
+its interim address is removed before the stack may start that address on another node.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -11,12 +14,13 @@ from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.configuration import ChangeImpact, Part
 from tuchanka.manage.apply.ordering.change import TopologyChange
 from tuchanka.manage.apply.ordering.files import Files, plan_write
-from tuchanka.manage.apply.planning.addresses import AddressChange, is_about_vips
+from tuchanka.manage.apply.planning.addresses import AddressChange, is_only_about_vips
 from tuchanka.manage.apply.planning.membership import list_cluster_versions
 from tuchanka.manage.apply.steps.addresses import (
     CertifyAllAddresses,
     DrainOldAddresses,
     ReleaseOldAddresses,
+    RemoveInterimAddresses,
     ServeNewAddresses,
     WithAllAddresses,
 )
@@ -53,18 +57,21 @@ def order_new_addresses(
     yield ServeNewAddresses(cluster.name, addresses)
     yield from write(lambda path, _: is_monitor_file(path))  # or the monitors would report the drain as an outage
     yield DrainOldAddresses(cluster.name, addresses)
+    if any(address.is_of_proxies for address in addresses):
+        yield RemoveInterimAddresses(cluster.name, addresses)
     yield from parts["shared"]
     yield from write(lambda path, impact: not (impact.lists_vips or is_monitor_file(path)))
     yield ReleaseOldAddresses(cluster.name, addresses)
     yield from of_servers
-    yield from lists_of_vips  # the agent tells the standbys their primary until they follow the VIP again
+    # The agent tells the standbys their primary until they follow the VIP again. No proxy restarts for these files.
+    yield from (ChangeFiles(step.target, step.written_paths) for step in lists_of_vips)
     yield from parts["quorum"]
 
 
 def _refuse_other_changes(change: TopologyChange, cluster: Cluster) -> None:
     """Refuse new addresses beside a change of other keys or of the watchdogs' timeouts, which has its own order."""
     factors = {version.reset_factor for version in list_cluster_versions(cluster.name, change.earlier)}
-    if factors != {cluster.reset_factor} or not all(map(is_about_vips, change.changed_keys)):
+    if factors != {cluster.reset_factor} or not is_only_about_vips(change.changed_keys):
         what = "a VIP's address can't change together with other settings"
         hint = "change it with a separate apply; first resume or revert an unfinished change"
         raise DeploymentError(what, where=cluster.name, hint=hint, code="no-safe-order")

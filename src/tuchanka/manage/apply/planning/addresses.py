@@ -11,6 +11,7 @@ from tuchanka.topology.instance import NO_VIP, Instance, Vip
 from tuchanka.topology.types import Cluster, Topology
 
 TWO_APPLIES = "remove the VIP with one apply, then add it with a second"
+PROXY_VIP_KEY = ".proxy.vip"
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,9 +21,20 @@ class AddressChange:
     instance: str
     old: IPv4Address
     new: IPv4Address | None
+    is_of_proxies: bool = False
 
 
 def pair_vips(was: Instance, now: Instance) -> Iterator[tuple[Vip, Vip | None]]:
+    """Yield each VIP that an instance loses, and its successor if it has one; the proxies' VIP only with a successor.
+
+    The restart of PgBouncer drains a removed VIP of the proxies.
+    """
+    yield from _pair_server_vips(was, now)
+    if was.proxy_vip and now.proxy_vip and was.proxy_vip != now.proxy_vip:
+        yield was.proxy_vip, now.proxy_vip
+
+
+def _pair_server_vips(was: Instance, now: Instance) -> Iterator[tuple[Vip, Vip | None]]:
     """Yield each primary or standby VIP that an instance loses, and its successor if it has one.
 
     A standby VIP's successor is the added VIP of the same name, or else the next one that is left.
@@ -46,7 +58,9 @@ def list_address_changes(cluster: Cluster, desired: Topology, earlier: Sequence[
     kept = {vip.address for vip in _list_vips(desired)}
     versions = [map_instances(topology) for topology in earlier]
     changes = {
-        old.address: AddressChange(instance.name, old.address, new.address if new else None)
+        old.address: AddressChange(
+            instance.name, old.address, new.address if new else None, old == version[instance.name].proxy_vip
+        )
         for instance in cluster.instances
         if all(instance.name in version for version in versions)
         for version in versions
@@ -56,9 +70,10 @@ def list_address_changes(cluster: Cluster, desired: Topology, earlier: Sequence[
     return [*changes.values()]
 
 
-def is_about_vips(key: KeyChange) -> bool:
-    """Say whether a changed key belongs to a primary VIP or a standby VIP."""
-    return key.kind in {"VIP", "standby VIPs"}
+def is_only_about_vips(keys: Sequence[KeyChange]) -> bool:
+    """Say whether all changed keys belong to primary and standby VIPs, or else all to VIPs of proxies."""
+    is_of_servers = all(key.kind in {"VIP", "standby VIPs"} for key in keys)
+    return is_of_servers or all(key.key.endswith(PROXY_VIP_KEY) for key in keys)
 
 
 def check_successors(applied: Topology, desired: Topology) -> str:
@@ -71,7 +86,7 @@ def check_successors(applied: Topology, desired: Topology) -> str:
             is_name_reused = old.name != new.name and vip.name in {other.name for other in others}
             if is_name_reused or vip.address in {other.address for other in others}:
                 return TWO_APPLIES
-    if pairs and not all(map(is_about_vips, find_key_changes(applied, desired))):
+    if pairs and not is_only_about_vips(find_key_changes(applied, desired)):
         return f"change the VIP's address with a separate apply; to move it to another network, {TWO_APPLIES}"
     return ""
 
@@ -79,20 +94,35 @@ def check_successors(applied: Topology, desired: Topology) -> str:
 def with_all_addresses(desired: Topology, earlier: Sequence[Topology]) -> Topology:
     """Return the topology for the files and certificates of the time in which a VIP has either of its addresses.
 
-    Such an instance has all its old and new VIPs as standby VIPs. So its servers listen on each address, and no
-    standby follows a VIP. No cluster ever has these VIPs, so use the result only to render.
+    No cluster ever has its VIPs, so use the result only to render.
     """
 
     def widen(instance: Instance) -> Instance:
         versions = [instance, *filter(None, (map_instances(topology).get(instance.name) for topology in earlier))]
-        if not any(new for version in versions for _, new in pair_vips(version, instance)):
-            return instance
-        vips = {vip for version in versions for vip in (version.primary_vip, *version.standby_vips)} - {NO_VIP}
-        ordered = sorted(vips, key=lambda vip: (vip.address, vip.name))
-        return replace(instance, primary_vip=NO_VIP, standby_vips=tuple(ordered))
+        return _widen_proxy_vip(_widen_server_vips(instance, versions), versions)
 
     clusters = (replace(cluster, instances=tuple(map(widen, cluster.instances))) for cluster in desired.clusters)
     return replace(desired, clusters=tuple(clusters))
+
+
+def _widen_server_vips(instance: Instance, versions: Sequence[Instance]) -> Instance:
+    """Return the instance with the VIPs of all its ``versions`` as standby VIPs, if one gets another address.
+
+    So its servers listen on each address, and no standby follows a VIP.
+    """
+    if not any(new for version in versions for _, new in _pair_server_vips(version, instance)):
+        return instance
+    vips = {vip for version in versions for vip in version.server_vips}
+    ordered = sorted(vips, key=lambda vip: (vip.address, vip.name))
+    return replace(instance, primary_vip=NO_VIP, standby_vips=tuple(ordered))
+
+
+def _widen_proxy_vip(instance: Instance, versions: Sequence[Instance]) -> Instance:
+    """Return the instance with proxies that listen on each address that their VIP has in any of the ``versions``."""
+    if not (instance.proxy and instance.proxy_vip):
+        return instance
+    first, *others = sorted({version.proxy_vip.address for version in versions if version.proxy_vip})
+    return replace(instance, proxy=replace(instance.proxy, vip=first, other_vips=tuple(others)))
 
 
 def list_interim_topologies(earlier: Sequence[Topology]) -> Iterator[Topology]:

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterator
 
 from tuchanka.machines.systems.debian_image import added_packages
-from tuchanka.manage.apply.planning.addresses import TWO_APPLIES, check_successors
+from tuchanka.manage.apply.planning.addresses import PROXY_VIP_KEY, TWO_APPLIES, check_successors
 from tuchanka.manage.apply.planning.archive_removal import is_first_exchanged
 from tuchanka.manage.apply.planning.membership import changes_timeouts, map_instances
 from tuchanka.services import registry
@@ -74,11 +74,14 @@ def _find_alternative(change: KeyChange, applied: Topology, desired: Topology) -
 
 
 def _check_proxy_vip(key: str, applied: Topology, desired: Topology) -> str:
-    """Return what to do instead of changing this ``key`` of a proxy; only the VIP can't get another value."""
-    if not key.endswith(".proxy.vip"):
+    """Return what to do instead of changing this ``key`` of a proxy; only another address of the VIP has limits."""
+    if not key.endswith(PROXY_VIP_KEY):
         return ""
-    has_both = all(map_instances(topology)[key.split(".")[3]].proxy_vip for topology in (applied, desired))
-    return "let the clients list the proxies, remove the VIP with one apply, then add it with a second" * has_both
+    if not all(map_instances(topology)[key.split(".")[3]].proxy_vip for topology in (applied, desired)):
+        return ""
+    if _list_services(desired) & {*KNOW_THE_NODES, "accounts"}:
+        return f"certificates and services refer to the VIPs, so {TWO_APPLIES}"
+    return check_successors(applied, desired)
 
 
 def _check_server_key(key: str, applied: Topology, desired: Topology) -> str:

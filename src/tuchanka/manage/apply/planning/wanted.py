@@ -111,8 +111,10 @@ def _find_service_impact(path: str) -> ChangeImpact:
         return ChangeImpact("nothing", activation=f'ln -sf "/usr/share/zoneinfo/$(cat {path})" /etc/localtime')
     if monitor.is_monitor_file(path):
         return ChangeImpact("nothing", activation=monitor.RESTART)
-    if path == CHRONY or path.startswith(proxy.PROXY_PATHS):
-        return ChangeImpact("service", activation="systemctl try-restart chrony" if path == CHRONY else proxy.RELOAD)
+    if path == CHRONY:
+        return ChangeImpact("service", activation="systemctl try-restart chrony")
+    if path.startswith(proxy.PROXY_PATHS):
+        return ChangeImpact("service", activation=proxy.RELOAD, lists_vips=True)
     # The collector reads none of the keys that apply changes. ``activate_files`` restarts the package's programs.
     if path == MONITORED or path.startswith(LINK):
         return ChangeImpact("service", activation="")

@@ -1,19 +1,23 @@
 """The steps that give a VIP another address, or remove it. ``ordering/addresses.py`` has their order."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import override
 
+from tuchanka.base.errors import SwitchoverRefused
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.blueprint import with_topology
+from tuchanka.cluster.proxy_drain import drain_proxies
 from tuchanka.machines.base import Node
 from tuchanka.manage.apply.acting import addresses
-from tuchanka.manage.apply.acting.addresses import DRAIN_S, SWITCH_S
+from tuchanka.manage.apply.acting.addresses import DRAIN_S, GAP_S, SWITCH_S
+from tuchanka.manage.apply.acting.replicas import certify_replica
 from tuchanka.manage.apply.planning.addresses import AddressChange, with_all_addresses
 from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.steps.base import ClusterStep, Context, Downtime, Step
 from tuchanka.manage.install import renewal
 from tuchanka.manage.install.renewal import Renewable
+from tuchanka.topology.endpoint import list_proxy_ports, list_read_replicas
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster, Topology
 
@@ -37,6 +41,12 @@ class CertifyAllAddresses(ClusterStep):
         deployment = _widen_context(context).deployment
         renewal.renew(deployment, Renewable.CERTIFICATES)
         await renewal.complete(deployment, context.transition.stable.topology.cluster(self.cluster), context.progress)
+        cluster = deployment.topology.cluster(self.cluster)
+        with_vip = (instance for instance in cluster.instances if instance.proxy_vip)
+        behind_vip = {replica.name for instance in with_vip for replica in list_read_replicas(cluster, instance)}
+        for name in sorted(behind_vip & context.plan.replicas.keys()):  # the plan leaves out a silent replica
+            with context.progress.step("certify", name):
+                await certify_replica(deployment, name)
 
 
 @dataclass(frozen=True)
@@ -80,6 +90,18 @@ class AddressStep(ClusterStep):
         instance = context.transition.stable.topology.cluster(self.cluster).instance(change.instance)
         return instance, [*map(context.deployment.machine, instance.nodes)]
 
+    def list_nodes(self, context: Context) -> list[Node]:
+        """Return those of the cluster's nodes that stay throughout the change."""
+        return [*context.deployment.nodes(context.transition.stable.topology.cluster(self.cluster))]
+
+    def list_ports(self, context: Context, change: AddressChange) -> Iterator[int]:
+        """Yield the ports that clients can use at an address; the server listens on the proxies' VIP, too."""
+        instance = self.find_servers(context, change)[0]
+        yield instance.port
+        if change.is_of_proxies and instance.proxy:
+            yield from list_proxy_ports(context.deployment.topology, instance)
+            yield from filter(None, [instance.proxy.read_port])
+
     async def serve_new_addresses(self, context: Context, seconds: float) -> None:
         """Serve each new address for ``seconds`` on the node that now has the old address."""
         for change in self.changes:
@@ -87,11 +109,14 @@ class AddressStep(ClusterStep):
                 nodes = self.find_servers(context, change)[1]
                 await addresses.serve_interim_address(nodes, change.old, change.new, seconds)
 
-    async def refuse_connections(self, context: Context, changes: Iterable[AddressChange]) -> None:
-        """Have the cluster's nodes reset new connections to the old addresses of these changes, and to no others."""
-        cluster = context.transition.stable.topology.cluster(self.cluster)
-        ports = {change.old: cluster.instance(change.instance).port for change in changes}
-        await addresses.refuse_connections(context.deployment.nodes(cluster), ports)
+    async def refuse_old_addresses(self, context: Context, seconds: int) -> None:
+        """For ``seconds``, have the cluster's nodes reset new connections to the old addresses, and to no others."""
+        ports = [(change.old, port) for change in self.changes for port in self.list_ports(context, change)]
+        await addresses.refuse_connections(self.list_nodes(context), ports, seconds)
+
+    async def admit_connections(self, context: Context) -> None:
+        """Have the cluster's nodes accept new connections to every address again."""
+        await addresses.refuse_connections(self.list_nodes(context), (), 0)
 
 
 class ServeNewAddresses(AddressStep):
@@ -105,7 +130,7 @@ class ServeNewAddresses(AddressStep):
     async def take(self, context: Context) -> None:
         """Put each new address on the node of the old address, for as long as the following steps can take."""
         with context.progress.step("new VIP", self.cluster):
-            await self.refuse_connections(context, ())  # an interrupted change may have refused the new addresses
+            await self.admit_connections(context)  # an interrupted change may have refused the new addresses
             await self.serve_new_addresses(context, DRAIN_S + SWITCH_S)
 
 
@@ -119,18 +144,59 @@ class DrainOldAddresses(AddressStep):
         """Say for each old address what its clients notice."""
         for change in self.changes:
             remedy = f"until they connect to {change.new}" if change.new else "until they use another endpoint"
-            yield f"clients of {change.old} are cut off {remedy} (open transactions get {DRAIN_S} s)"
+            proxy = cluster.instance(change.instance).proxy
+            seconds = proxy.pause_s if proxy and change.is_of_proxies else DRAIN_S
+            yield f"clients of {change.old} are cut off {remedy} (open transactions get {seconds} s)"
 
     @override
     async def take(self, context: Context) -> None:
         """Refuse new connections to the old addresses, and end the sessions there after their transactions."""
         with context.progress.step("drain", self.cluster):
-            await self.refuse_connections(context, self.changes)
+            await self.refuse_old_addresses(context, DRAIN_S + SWITCH_S)
+            try:
+                for change in (change for change in self.changes if change.is_of_proxies):
+                    await self._drain_proxy(context, change)
+            except SwitchoverRefused:
+                await self.admit_connections(context)
+                raise
             servers = ((change.old, *self.find_servers(context, change)) for change in self.changes)
             await together(
                 *(addresses.drain_address(node, instance, old) for old, instance, nodes in servers for node in nodes)
             )
+            await self.refuse_old_addresses(context, SWITCH_S)  # no longer than the new addresses are served
             await self.serve_new_addresses(context, SWITCH_S)  # the VIP may have moved meanwhile
+
+    async def _drain_proxy(self, context: Context, change: AddressChange) -> None:
+        """Close the sessions of the proxy with an old address between transactions, or raise ``SwitchoverRefused``.
+
+        PgBouncer can't close only the clients of one address. The VIP stays, since the stable topology lacks it.
+        """
+        instance, nodes = self.find_servers(context, change)
+        for place in await addresses.locate_address(nodes, change.old):
+            async with drain_proxies(context.transition.stable, place.node, [instance]):
+                pass
+
+
+class RemoveInterimAddresses(AddressStep):
+    """Takes the proxies' new addresses off their nodes, so that the stack can start each on any node."""
+
+    summary = "let the clients of the proxies' new address wait until the cluster has started it"
+
+    @override
+    def list_pauses(self, cluster: Cluster) -> Iterable[str]:
+        """Say what the clients of the proxies' new addresses notice."""
+        return (f"clients of {change.new} wait some seconds" for change in self.changes if change.is_of_proxies)
+
+    @override
+    async def take(self, context: Context) -> None:
+        """Remove the proxies' interim addresses without ending their sessions. The old addresses soon serve again."""
+        nodes = self.list_nodes(context)
+        vips = {change.new for change in self.changes if change.new and change.is_of_proxies}
+        with context.progress.step("interim VIP", self.cluster):
+            await self.refuse_old_addresses(context, GAP_S)
+            await addresses.delay_packets(nodes, vips)
+            for vip in vips:
+                await addresses.remove_interim_address(nodes, vip)
 
 
 class ReleaseOldAddresses(AddressStep):
@@ -147,4 +213,5 @@ class ReleaseOldAddresses(AddressStep):
                 if change.new:
                     await addresses.end_interim_address(nodes, change.new)
                 await addresses.release_address(nodes, instance, change.old)
-            await self.refuse_connections(context, ())
+            await self.admit_connections(context)
+            await addresses.delay_packets(self.list_nodes(context), ())

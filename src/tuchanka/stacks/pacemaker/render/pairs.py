@@ -103,6 +103,6 @@ def _render_settings(cluster: Cluster, instance: Instance, node: str, timing: Ti
         failover_slots=instance.failover_slots,
         max_wait_s=(instance.synchronous and instance.synchronous.max_wait_s) or 0,
         lease_ms=derive_lease_ms(timing.token_ms + timing.consensus_ms) if timing.fencing.commit_fence else 0,
-        proxy_vip=str(instance.proxy_vip.address) if instance.proxy_vip else "",
+        proxy_vips=tuple(map(str, instance.proxy.vip_addresses)) if instance.proxy else (),
     )
     return write_settings(settings)
