@@ -41,7 +41,6 @@ TOPOLOGY = parse(WITH_VIP, "pair.toml")
 FAULTS = [
     fault.name for fault in (*proxies.FAULTS, *network.FAULTS) if not unfit(fault, TOPOLOGY, *TOPOLOGY.clusters)
 ]
-FAULTS = [name for name in FAULTS if name not in {"rogue-address", "split-sites", "unlink"}]
 MAKE_OLDER = r"s/(Package: $ENV{PACKAGE}\n(?:.+\n)*?Version: .+)/$1~old/"
 """Changes only dpkg's record, so that apt installs the package again."""
 COUNT_REPLACED = "ls -l /proc/[0-9]*/exe 2> /dev/null | grep -c '/bin/postgres (deleted)'"
