@@ -234,6 +234,10 @@ async def change_services(
     units, secrets = registry.units(topology, name), machines.all_secrets(deployment, name)
     if removed_units := sorted({unit for old in before for unit in registry.units(old.topology, name)} - {*units}):
         await machine.run(["systemctl", "disable", "--quiet", "--now", *removed_units], check=False)
+        # A timer's service may still run, or have failed; systemd would list it as failed after its removal.
+        services = [unit.replace(".timer", ".service") for unit in removed_units]
+        for verb in ("stop", "reset-failed"):
+            await machine.run(["systemctl", verb, *services], check=False)
     consumed = {path for service in registry.used(topology) for path in service.consumes} & secrets.keys()
     changed_secrets = {
         path for old in before for path, _ in machines.all_secrets(old, name).items() ^ secrets.items()
