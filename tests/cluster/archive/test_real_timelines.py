@@ -362,3 +362,25 @@ def test_a_marked_standby_downloads_only_what_it_cannot_stream(copies: Copies, c
     standby.follow(primary if can_stream else None)
     standby.wait_for_rows(3)
     assert bool(standby.list_downloads()) != can_stream
+
+
+def test_the_target_of_a_switchover_asks_only_for_finished_segments(copies: Copies):
+    logging, primary = copies.node.folder / "pgbackrest", copies.primary
+    logging.write_text(f'#!/bin/sh\necho "$3" >> ../asked; exec {shutil.which("pgbackrest")} "$@"\n')
+    logging.chmod(0o755)
+    standby = copies.make(f"PATH={logging.parent}:$PATH")
+    standby.follow(primary)
+    until(lambda: primary.ask("select state from pg_stat_replication") == "streaming", "the stream")
+    standby.ask("select pg_wal_replay_pause()")
+    primary.write(5)
+    damaged = sorted(copies.node.archived())[-2]
+    (standby.folder / f"{STANZA}.last-segment").touch()
+    (standby.folder / "asked").write_text("")
+    subprocess.run([primary.programs / "pg_ctl", "stop", "-D", primary.data], check=True, cwd="/", **primary.account)
+    with (standby.data / "pg_wal" / damaged).open("r+b") as file:
+        file.seek(70)
+        file.write(b"damage")
+    standby.promote()
+    assert standby.ask("select count(*) from t") == 5
+    asked = {*(standby.folder / "asked").read_text().split()}
+    assert asked == {damaged, "00000001.history", "00000002.history"}

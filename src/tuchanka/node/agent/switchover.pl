@@ -5,7 +5,8 @@
 # exists, so the other copies need not be asked for their positions.
 #
 #   notification   on the target                                on the other nodes
-#   pre-demote     notes the last record that it knows of
+#   pre-demote     notes the last record that it knows of,
+#                  and leaves a mark for restore_command
 #   pre-promote    has a newer record, and WAL up to its end?   the election waits in the background
 #   promote        asks no other copy
 #   post-promote   nothing to clear                             the waiting election is dropped
@@ -21,6 +22,7 @@ use Common;
 
 my $ELECTION_S = $ENV{TUCHANKA_ELECTION_S} // 2;
 my $QUIET_S    = 3;
+my $FETCH_MARK = "$SOCKETS/$INSTANCE.last-segment";    # pgbackrest-fetch does not ask the archive for the unfinished segment
 
 # The node to be promoted, if this transition exchanges the roles of two running copies and starts or stops none.
 sub find_target {
@@ -51,7 +53,10 @@ sub handle_notification {
     return $kind eq 'pre-promote' && defer_election() if $target ne $NODE;
     require "$_.pl" for qw(server last_record);
     my $record = LastRecord::query_announced_record() // return 0;
-    return write_note("before $record") if $kind eq 'pre-demote';
+    if ( $kind eq 'pre-demote' ) {
+        Server::open_as_owner( '>', $FETCH_MARK );
+        return write_note("before $record");
+    }
     return 0 if $noted !~ /^before / || $noted eq "before $record" || !$record;
     return LastRecord::is_end_of_wal($record) && write_note('received');
 }
@@ -72,7 +77,9 @@ sub defer_election {
 sub begin_action {
     my ($action) = @_;
     unlink $QUIET_MARK;
-    return take_note() eq 'received' && $action eq 'promote' && find_target() eq $NODE;
+    my $has_all_wal = take_note() eq 'received' && $action eq 'promote' && find_target() eq $NODE;
+    unlink $FETCH_MARK if !$has_all_wal;
+    return $has_all_wal;
 }
 
 sub can_skip_monitor {
@@ -81,6 +88,9 @@ sub can_skip_monitor {
     return 0;
 }
 
-sub note_promotion { return write_note('no election') }
+sub note_promotion {
+    unlink $FETCH_MARK;
+    return write_note('no election');
+}
 
 1;

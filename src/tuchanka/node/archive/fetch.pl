@@ -23,7 +23,8 @@ use warnings;
 
 eval { require( __FILE__ =~ s{[^/]*$}{}r . 'pgbackrest-bounded.pl' ) } or exit 1;
 
-use constant { ABSENT_S => 1, PROMOTION_S => 3, STREAM_S => 4, ABSENT_MOST => 16, PATIENT_S => 120, FOUND => 0, ABSENT => 1, UNKNOWN => 2 };
+use constant { ABSENT_S => 1, PROMOTION_S => 3, STREAM_S => 4, SWITCHOVER_S => 60, PATIENT_S => 120 };
+use constant { ABSENT_MOST => 16, FOUND => 0, ABSENT => 1, UNKNOWN => 2 };
 use constant { PAGE_BYTES => 8192, PAGE_HEADER_BYTES => 24, SEGMENT_HEADER_BYTES => 40 };
 use constant { CHOICE => 'tuchanka.timelines', TAKEN => 'tuchanka.taken-timeline' };
 use constant PLACEHOLDER => "# This number is reserved for a timeline that the cluster does not follow.\n";
@@ -52,7 +53,7 @@ sub get_segment {
     if ($programs) {
         record_answer('segment');
         drop_placeholders();
-        return 0 if has_whole_segment() || passes_fork() || leaves_to_stream();
+        return 0 if is_end_of_switchover() || has_whole_segment() || passes_fork() || leaves_to_stream();
     }
     fetch($wanted) == FOUND or return 0;
     unlink $stream_first if $programs;
@@ -77,14 +78,25 @@ sub leaves_to_stream {
     return read_file($stream_first) =~ / ([\d.]+)$/ && Bounded::recent( "$1", STREAM_S );
 }
 
+# A primary that hands its role over never archives the segment with its shutdown checkpoint. The resource agent marks the
+# target, and removes the mark before any promotion that is not known to have that checkpoint.
+sub is_end_of_switchover {
+    my $marked_at = ( stat Bounded::until_boot("$stanza.last-segment") )[9] // return 0;
+    return 0 if abs( time - $marked_at ) > SWITCHOVER_S;
+    my $bytes = -s "pg_wal/$wanted" or return 0;
+    my ( $timeline, $high, $low ) = map { hex } $wanted =~ /^(\w{8})(\w{8})(\w{8})$/ or return 0;
+    return !has_archive_status() && !read_page( $timeline, ( $high << 32 ) + ( $low + 1 ) * $bytes, $bytes );
+}
+
+sub has_archive_status { return scalar grep { -e "pg_wal/archive_status/$wanted.$_" } qw(done ready) }
+
 # The archive replaces a damaged segment. pg_waldump cannot check a record that goes on in the next segment, so the server
 # must also have finished a file whose last page is in use. After a power loss, the file's status may be missing.
 sub has_whole_segment {
     my $bytes = -s "pg_wal/$wanted" or return 0;
     my ( $timeline, $high, $low ) = map { hex } $wanted =~ /^(\w{8})(\w{8})(\w{8})$/ or return 0;
-    my $has_status = grep { -e "pg_wal/archive_status/$wanted.$_" } qw(done ready);
-    my $end        = ( $high << 32 ) + ( $low + 1 ) * $bytes;
-    return 0 if !$has_status && read_page( $timeline, $end - PAGE_BYTES, $bytes ) && !read_page( $timeline, $end, $bytes );
+    my $end = ( $high << 32 ) + ( $low + 1 ) * $bytes;
+    return 0 if !has_archive_status() && read_page( $timeline, $end - PAGE_BYTES, $bytes ) && !read_page( $timeline, $end, $bytes );
     my ($status) = Bounded::run( PATIENT_S, '/dev/null', sub { 0 }, "$programs/pg_waldump", '--quiet', "pg_wal/$wanted" );
     return ( $status // 1 ) == 0;
 }
