@@ -110,7 +110,8 @@ sub promote_server {
     }
     $objection = $quorum_rule && FailoverQuorum::reset_voters($quorum_rule);
     return report_failure( $ERR_GENERIC, $objection ) if $objection;
-    Pair::allow_promotion() if $is_pair;
+    Pair::allow_promotion()          if $is_pair;
+    Switchover::announce_promotion() if $has_all_wal;
     return Postmaster::promote();
 }
 

@@ -8,7 +8,8 @@
 #   pre-demote     notes the last record that it knows of,
 #                  and leaves a mark for restore_command
 #   pre-promote    has a newer record, and WAL up to its end?   the election waits in the background
-#   promote        asks no other copy
+#   promote        asks no other copy, and leaves a mark
+#                  for the role check
 #   post-promote   nothing to clear                             the waiting election is dropped
 #
 # In any other case the target holds an election, and the other nodes report their positions after $ELECTION_S.
@@ -23,6 +24,7 @@ use Common;
 my $ELECTION_S = $ENV{TUCHANKA_ELECTION_S} // 2;
 my $QUIET_S    = 3;
 my $FETCH_MARK = "$SOCKETS/$INSTANCE.last-segment";    # pgbackrest-fetch does not ask the archive for the unfinished segment
+my $ROLE_MARK  = "$RUN/$INSTANCE.promoting";           # role-check does not wait until Pacemaker has recorded the promotion
 
 # The node to be promoted, if this transition exchanges the roles of two running copies and starts or stops none.
 sub find_target {
@@ -76,7 +78,7 @@ sub defer_election {
 # Returns whether the action is the promotion of a target that has received everything.
 sub begin_action {
     my ($action) = @_;
-    unlink $QUIET_MARK;
+    unlink $QUIET_MARK, $ROLE_MARK;
     my $has_all_wal = take_note() eq 'received' && $action eq 'promote' && find_target() eq $NODE;
     unlink $FETCH_MARK if !$has_all_wal;
     return $has_all_wal;
@@ -87,6 +89,8 @@ sub can_skip_monitor {
     unlink $QUIET_MARK;
     return 0;
 }
+
+sub announce_promotion { return touch_file($ROLE_MARK) }
 
 sub note_promotion {
     unlink $FETCH_MARK;

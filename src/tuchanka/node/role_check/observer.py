@@ -5,6 +5,8 @@ import re
 import subprocess
 import time
 from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
 
 from tuchanka.node.pair.corosync import Quorum
 from tuchanka.node.postgres.streaming import STREAMS
@@ -15,6 +17,8 @@ EVERY_S = 0.1
 SOON_S, SOON_FOR_S = 0.02, 10.0
 """A promotion may follow when a standby stops streaming, so the observer then looks more often for a while."""
 LOCATE_S = 5.0
+PROMOTING, PROMOTING_S = "/run/tuchanka/{}.promoting", 5.0
+"""The resource agent writes this file when a switchover has passed all checks, just before the promotion."""
 ROLE = f"""\
 select pg_is_in_recovery(),
   case when pg_is_in_recovery() then pg_last_wal_replay_lsn() else pg_current_wal_lsn() end - '0/0',
@@ -49,7 +53,7 @@ class Observer:
         is_quorate, is_inquorate = quorum is True, quorum is False
         is_primary = bool(row and row[0] == "f")
         # Pacemaker is asked once for each time as a primary: a server that was promoted by hand is never confirmed.
-        self._is_promoted = is_primary and is_quorate and (self._is_promoted or self._ask_pacemaker())
+        self._is_promoted = is_primary and is_quorate and (self._is_promoted or self._confirm_promotion())
         if not row:
             return Role(is_inquorate=is_inquorate)
         if row[3] == "t":
@@ -57,6 +61,13 @@ class Observer:
         if is_primary:
             return Role("primary", self._is_promoted, int(row[1]), json.loads(row[2]), is_inquorate)
         return Role("replica", is_quorate, int(row[1] or 0))
+
+    def _confirm_promotion(self) -> bool:
+        """Say whether the promotion was Pacemaker's; its agent says so sooner than Pacemaker has recorded it."""
+        with suppress(FileNotFoundError):
+            if abs(time.time() - Path(PROMOTING.format(self._instance)).stat().st_mtime) < PROMOTING_S:
+                return True
+        return self._ask_pacemaker()
 
     def _ask_pacemaker(self) -> bool:
         """Say whether Pacemaker has promoted the instance on this node, and on no other."""

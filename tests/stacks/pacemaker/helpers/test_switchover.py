@@ -105,6 +105,7 @@ def test_the_target_is_promoted_and_no_election_is_held(nodes: Nodes):
     for node, action in (*steps, ("b", "post-promote"), ("c", "post-promote")):
         assert nodes.run(node, action, TUCHANKA_ELECTION_S="30") == 0
     assert nodes.is_promoted()
+    assert [mark.parent.name for mark in nodes.home.glob("run-*/db.promoting")] == ["run-b"]
     nodes.standby.sql("insert into last_commit default values")
     assert nodes.list_elections("b") == nodes.list_elections("c") == []
     assert (nodes.home / "told-c").read_text() == (nodes.home / "told-b").read_text()
@@ -121,6 +122,7 @@ def test_a_target_that_lacks_the_last_record_is_refused_and_the_others_report_th
         assert nodes.run(node, action, TUCHANKA_ELECTION_S="0") == 0
     assert nodes.run("b", "promote") == 1
     assert not nodes.is_promoted()
+    assert not [*nodes.home.glob("run-*/db.promoting")]
     until(lambda: nodes.list_elections("c") == ["notify"], "the election on the third node")
 
 

@@ -1,6 +1,8 @@
 """The role that follows from the answers of PostgreSQL, Corosync and Pacemaker."""
 
+import os
 import subprocess
+from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
@@ -8,7 +10,7 @@ import pytest
 from tests.stepped_time import SteppedTime
 from tuchanka.node.role_check import observer
 from tuchanka.node.role_check.answers import Role
-from tuchanka.node.role_check.observer import EVERY_S, SOON_FOR_S, SOON_S
+from tuchanka.node.role_check.observer import EVERY_S, PROMOTING_S, SOON_FOR_S, SOON_S
 
 PRIMARY, STREAMING, CUT_OFF = ["f", "9", '{"pg2": "sync"}', "f"], ["t", "7", "{}", "t"], ["t", "", "{}", "f"]
 HERE, THERE = (Mock(stdout=f"resource shop-clone is running on: {node} Promoted\n") for node in ("pg1", "pg2"))
@@ -53,6 +55,19 @@ def test_pacemaker_confirms_each_promotion_once(node: Node):
     node.pacemaker.side_effect = [THERE, subprocess.TimeoutExpired("crm_resource", 5), HERE, THERE]
     assert [node.look(PRIMARY).is_confirmed for _ in range(4)] == [False, False, True, True]
     node.look(STREAMING)
+    assert not node.look(PRIMARY).is_confirmed
+
+
+def test_the_agent_confirms_a_switchover_for_a_moment_and_only_with_quorum(
+    node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setattr(observer, "PROMOTING", f"{tmp_path}/{{}}")
+    (tmp_path / "shop").touch()
+    os.utime(tmp_path / "shop", (node.time.now, node.time.now))
+    node.pacemaker.return_value = THERE
+    assert [node.look(PRIMARY, quorum=quorum).is_confirmed for quorum in (False, True)] == [False, True]
+    node.look(STREAMING)
+    node.time.now += PROMOTING_S
     assert not node.look(PRIMARY).is_confirmed
 
 

@@ -18,7 +18,8 @@ table \&notify => { %target, kind(qw(pre promote)), 'run/db.switchover' => 'befo
 
 table begin_action => { args => ['promote'], meta_notify_promote_uname => 'a', 'run/db.last-segment' => '', 'run/db.switchover' => 'received' },
     [ 'a target with all WAL needs no archive', '= 1, -run/db.switchover' ],
-    [ 'any other promotion asks the archive',   '=, -run/db.last-segment, -run/db.switchover', 'run/db.switchover' => 'before old' ];
+    [ 'any other promotion asks the archive',   '=, -run/db.last-segment, -run/db.switchover', 'run/db.switchover' => 'before old' ],
+    [ 'a demotion ends both marks',             '=, -run/db.last-segment, -run/db.promoting, -run/db.switchover', args => ['demote'], 'run/db.promoting' => '' ];
 
 table defer_election => { acts => 'pause', fork => 0 },
     [ 'the election is held later',       'pause, =' ],
