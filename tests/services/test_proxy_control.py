@@ -83,6 +83,17 @@ def test_clients_are_held_until_a_new_primary_or_the_end_of_the_lease(
     proxy.console.send.assert_called_once_with("RESUME")
 
 
+@pytest.mark.parametrize(("answer", "steps"), [([], ["PAUSE", b"READY=1", "hold", "RESUME"]), (None, ["PAUSE"])])
+def test_the_unit_is_ready_only_when_the_clients_are_paused(
+    proxy: FakeProxy, monkeypatch: pytest.MonkeyPatch, answer: object, steps: list[object]
+):
+    monkeypatch.setattr(control, "notify_systemd", proxy.console.send)
+    monkeypatch.setattr(control, "hold_pause", lambda _: proxy.console.send("hold"))
+    proxy.console.receive.return_value = answer
+    assert run_verb("pause-and-hold") == (answer is None)
+    assert [call.args[0] for call in proxy.console.send.call_args_list] == steps
+
+
 def test_a_pause_waits_for_transactions_but_not_for_session_pools(proxy: FakeProxy):
     sessions = POOL | {"pool_mode": "session", "sv_active": 3}
     proxy.console.receive.return_value = None

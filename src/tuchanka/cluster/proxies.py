@@ -49,8 +49,8 @@ async def pause_clients(deployment: Deployment, instance: Instance, primary: str
 async def is_paused(deployment: Deployment, instance: Instance) -> bool:
     """Say whether the instance's PgBouncer is paused on any proxy machine, so that its clients wait."""
     names = instance.proxy.machines if instance.proxy and instance.proxy.is_pooled else ()
-    is_active = ("systemctl", "is-active", "--quiet", ProxyNames(instance.name).pause)
-    return any(await together(*(_ask(deployment.machine(name), *is_active) for name in names)))
+    has_mark = ("test", "-d", ProxyNames(instance.name).pause_mark)
+    return any(await together(*(_ask(deployment.machine(name), *has_mark) for name in names)))
 
 
 async def _pause(machines: list[Node], instance: Instance, proxy: Proxy) -> None:

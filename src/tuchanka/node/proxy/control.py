@@ -18,9 +18,11 @@ from tuchanka.node.proxy.names import CHECK_ROLE, ProxyNames, Settings
 from tuchanka.node.proxy.pools import let_pools_grow, send_pause
 from tuchanka.node.proxy.watch import find_objection, prepare_route, watch_haproxy
 from tuchanka.node.session import CONSOLE, Session
+from tuchanka.node.systemd import notify_systemd
 
 LOOK_EVERY_S, UNIT_ENDS_S = 0.02, 86400.0
 LOGIN_S, CONFIRM_S = 5.0, 1.5
+PAUSE_VERBS = ("pause-and-hold", "pause", "hold")
 DRAIN_VERBS = ("drain", "stop", "release", "admit")
 NONLOCAL_BIND = Path("/proc/sys/net/ipv4/ip_nonlocal_bind")
 NO_PRIMARY_S = 30.0
@@ -72,6 +74,22 @@ def hold_pause(names: ProxyNames) -> None:
 def resume_clients(console: Session) -> bool:
     """End a pause, and say whether none is left. RESUME fails if PgBouncer is not paused."""
     return tell_pgbouncer(console, "RESUME") or is_answering(console)
+
+
+def run_pause_verb(names: ProxyNames, port: int, verb: str) -> bool:
+    """Pause the clients, hold them until the primary has moved, and say whether PgBouncer has done its part.
+
+    ``pause-and-hold`` tells systemd when the clients are paused. The unit of the previous release runs ``pause`` and
+    ``hold`` as two programs.
+    """
+    console = open_console(names, port)
+    if verb != "hold" and not pause_pgbouncer(console, open_console(names, port), read_settings(names)):
+        return False
+    if verb == "pause":
+        return True
+    notify_systemd(b"READY=1")
+    hold_pause(names)
+    return resume_clients(console)  # sooner than the unit's own command, which has to start first
 
 
 def try_login(names: ProxyNames, settings: Settings, port: int) -> str:
@@ -172,7 +190,7 @@ def run_drain_verb(names: ProxyNames, settings: Settings, verb: str) -> str:
 def main() -> int:
     """Run ``INSTANCE PORT VERB`` on a proxy machine, and return the exit status.
 
-    ``pause``, ``hold`` (until the primary has moved) and ``resume`` control PgBouncer. ``prepare`` and ``watch``
+    ``PAUSE_VERBS`` and ``resume`` control PgBouncer. ``prepare`` and ``watch``
     route HAProxy to the primary. ``DRAIN_VERBS`` free the proxy of its clients. Any other verb prints its problems.
     """
     instance, port, verb = sys.argv[1:]
@@ -182,11 +200,8 @@ def main() -> int:
         sys.stderr.write(problem and f"{problem}\n")
         return int(bool(problem))
     console = open_console(names, int(port))
-    if verb == "pause":
-        is_done = pause_pgbouncer(console, open_console(names, int(port)), read_settings(names))
-    elif verb == "hold":
-        hold_pause(names)
-        is_done = resume_clients(console)  # sooner than the unit's own command, which has to start first
+    if verb in PAUSE_VERBS:
+        is_done = run_pause_verb(names, int(port), verb)
     elif verb == "watch":
         watch_haproxy(names, read_settings(names), console)
     elif verb == "prepare":
