@@ -1,6 +1,7 @@
 """Which timeline a copy follows and begins, and which segments it downloads, with real servers and pgBackRest."""
 
 import asyncio
+import re
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -23,6 +24,7 @@ from tuchanka.node.archive.timelines import Choice, Timelines, read_timelines
 from tuchanka.node.archive.verify import verify_files
 from tuchanka.node.restore.own_timeline import PREPARE, UNSEEN, ask_archive
 from tuchanka.services.archive.service import secrets_conf
+from tuchanka.stacks.pacemaker.operate.advance_work import FETCH_NEXT_HISTORY
 
 pytestmark = [pytest.mark.slow, NEEDS_PGBACKREST]
 
@@ -364,9 +366,23 @@ def test_a_marked_standby_downloads_only_what_it_cannot_stream(copies: Copies, c
     assert bool(standby.list_downloads()) != can_stream
 
 
+@pytest.mark.parametrize("is_taken", [False, True])
+def test_the_next_timeline_can_be_asked_for_in_advance(copies: Copies, is_taken: bool):
+    node, standby = copies.node, copies.make()
+    if is_taken:
+        copies.archive_other_timeline()
+    environment = node.environment | {"ARCHIVE_RUN": str(standby.folder), "PGBACKREST_PG1_PATH": str(standby.data)}
+    arguments = (node.local("pg1", FETCH), STANZA, standby.data, standby.folder / "scratch")
+    argv = ["sh", "-ec", FETCH_NEXT_HISTORY, "fetch", *map(str, arguments)]
+    subprocess.run(argv, check=True, cwd="/", env=environment, **standby.account)
+    absent = [file.read_text().split()[0] for file in standby.folder.glob("*.fetch-absent")]
+    assert absent == ([] if is_taken else ["00000002.history"])
+    assert not [*standby.folder.glob("scratch"), *standby.data.glob("pg_wal/*.history")]
+
+
 def test_the_target_of_a_switchover_asks_only_for_finished_segments(copies: Copies):
     logging, primary = copies.node.folder / "pgbackrest", copies.primary
-    logging.write_text(f'#!/bin/sh\necho "$3" >> ../asked; exec {shutil.which("pgbackrest")} "$@"\n')
+    logging.write_text(f'#!/bin/sh\necho "$2 $3" >> ../asked; exec {shutil.which("pgbackrest")} "$@"\n')
     logging.chmod(0o755)
     standby = copies.make(f"PATH={logging.parent}:$PATH")
     standby.follow(primary)
@@ -382,5 +398,5 @@ def test_the_target_of_a_switchover_asks_only_for_finished_segments(copies: Copi
         file.write(b"damage")
     standby.promote()
     assert standby.ask("select count(*) from t") == 5
-    asked = {*(standby.folder / "asked").read_text().split()}
+    asked = {*re.findall(r"archive-get (\S+)", (standby.folder / "asked").read_text())}
     assert asked == {damaged, "00000001.history", "00000002.history"}

@@ -7,7 +7,7 @@ import pytest
 from tests.measure.heartbeat.server import binaries, created
 from tests.patience import HANGS_S
 from tuchanka.node.postgres.psql import command
-from tuchanka.stacks.pacemaker.operate.switchover import FINISH_WAL
+from tuchanka.stacks.pacemaker.operate.advance_work import FINISH_WAL
 
 PROGRAMS = binaries()
 SEGMENT_HEADER_BYTES = 40

@@ -8,7 +8,7 @@
 #
 # A standby asks for WAL and for timelines whenever its primary is away, several times a second, and once more while it is
 # promoted: an archive that hangs must cost a failover nothing. So a failure is remembered for BREAKER_S seconds, and an
-# absent file for a second, or throughout a quick promotion. A standby reads a complete segment from pg_wal.
+# absent file for a second, or throughout a quick promotion or switchover. A standby reads a complete segment from pg_wal.
 #
 # PostgreSQL follows the highest timeline whose history this program returns, and numbers its own next timeline above that.
 # README.md in this directory of the source says which histories a standby gets, and why.
@@ -23,7 +23,7 @@ use warnings;
 
 eval { require( __FILE__ =~ s{[^/]*$}{}r . 'pgbackrest-bounded.pl' ) } or exit 1;
 
-use constant { ABSENT_S => 1, PROMOTION_S => 3, STREAM_S => 4, SWITCHOVER_S => 60, PATIENT_S => 120 };
+use constant { ABSENT_S => 1, PROMOTION_S => 3, STREAM_S => 4, SWITCHOVER_S => 60, IN_ADVANCE_S => 5, PATIENT_S => 120 };
 use constant { ABSENT_MOST => 16, FOUND => 0, ABSENT => 1, UNKNOWN => 2 };
 use constant { PAGE_BYTES => 8192, PAGE_HEADER_BYTES => 24, SEGMENT_HEADER_BYTES => 40 };
 use constant { CHOICE => 'tuchanka.timelines', TAKEN => 'tuchanka.taken-timeline' };
@@ -81,12 +81,13 @@ sub leaves_to_stream {
 # A primary that hands its role over never archives the segment with its shutdown checkpoint. The resource agent marks the
 # target, and removes the mark before any promotion that is not known to have that checkpoint.
 sub is_end_of_switchover {
-    my $marked_at = ( stat Bounded::until_boot("$stanza.last-segment") )[9] // return 0;
-    return 0 if abs( time - $marked_at ) > SWITCHOVER_S;
+    return 0 if !is_switchover();
     my $bytes = -s "pg_wal/$wanted" or return 0;
     my ( $timeline, $high, $low ) = map { hex } $wanted =~ /^(\w{8})(\w{8})(\w{8})$/ or return 0;
     return !has_archive_status() && !read_page( $timeline, ( $high << 32 ) + ( $low + 1 ) * $bytes, $bytes );
 }
+
+sub is_switchover { return abs( time - ( ( stat Bounded::until_boot("$stanza.last-segment") )[9] // return 0 ) ) <= SWITCHOVER_S }
 
 sub has_archive_status { return scalar grep { -e "pg_wal/archive_status/$wanted.$_" } qw(done ready) }
 
@@ -321,6 +322,7 @@ sub recently_absent {
     open my $in, '<', $absent or return;
     my %found = map { /^(\S+) ([\d.]+)$/ ? ( $1, $2 ) : () } readline $in;
     my $valid_s = is_promoting() ? PROMOTION_S : ABSENT_S;
+    $valid_s = IN_ADVANCE_S if is_switchover();    # the command has asked for the next timeline
     return map { $_ => $found{$_} } grep { Bounded::recent( $found{$_}, $valid_s ) } keys %found;
 }
 

@@ -5,16 +5,15 @@ that, however the command ends: the next monitor of the new (or old) primary set
 constraint, which `pcs resource move` makes, would stay where the command is killed.
 """
 
-import asyncio
 import math
 import time
-from collections.abc import AsyncIterator, Collection, Iterator
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Collection, Iterator
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
 from tuchanka.base.errors import DeadlineExceeded, MachineError, SwitchoverRefused, UnknownName
-from tuchanka.base.waiting import paced, wait_until
+from tuchanka.base.waiting import paced, together, wait_until
 from tuchanka.cluster.contract.operate import Switch, make_switchover_refusal
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
@@ -27,10 +26,10 @@ from tuchanka.node.postgres.controldata import lsn
 from tuchanka.node.postgres.long_work import Meter
 from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.checkpoint import checkpoint
-from tuchanka.services.proxy.service import is_pooled
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.readiness import NEVER_BACK
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
+from tuchanka.stacks.pacemaker.operate.advance_work import ask_for_next_timeline, finish_wal
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster
@@ -198,16 +197,6 @@ with stuck as materialized (
 select application_name from stuck where pg_terminate_backend(pid);
 """
 
-# A shutdown writes a checkpoint. With an archive, it also pads the last WAL segment, and sends all of that to the
-# standby. Both are done by then if nothing is written after these statements. So the segment is left alone if the
-# checkpoint's own records, of about 250 bytes, were not the only WAL: it would be padded twice.
-FINISH_WAL = """
-select pg_current_wal_insert_lsn() as began \\gset
-checkpoint;
-select pg_switch_wal()
- where current_setting('archive_mode') <> 'off' and pg_current_wal_insert_lsn() - :'began' < 400;
-"""
-
 
 async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to: str | None) -> Switch:
     """Return the switchover that ``choose_standby`` picks, after any interrupted promotion has finished."""
@@ -322,9 +311,12 @@ async def move(deployment: Deployment, cluster: Cluster, switch: Switch, note: N
         SwitchoverRefused: the target was not promoted; the old primary serves again.
         DeadlineExceeded: the old primary's shutdown, or the target's replay, stopped making progress.
     """
-    await _shorten_shutdown(deployment, cluster, switch, note)
     instance = cluster.instance(switch.instance)
-    async with pause_clients(deployment, instance, switch.source), _finish_wal(deployment, instance, switch.source):
+    await together(
+        _shorten_shutdown(deployment, cluster, switch, note),
+        ask_for_next_timeline(deployment, instance, switch.target),
+    )
+    async with pause_clients(deployment, instance, switch.source), finish_wal(deployment, instance, switch.source):
         for _ in range(TRIES):
             await _set_score(deployment, switch, SCORE)
             if await _taken_over(deployment, cluster, switch, note):
@@ -332,28 +324,6 @@ async def move(deployment: Deployment, cluster: Cluster, switch: Switch, note: N
     what = f"{switch.target} was not promoted in {TRIES} attempts, and {switch.source} is the primary again"
     hint = f"run 'tuchanka logs {switch.target}' for the reason"
     raise SwitchoverRefused(what, where=switch.instance, hint=hint, code="not-promoted")
-
-
-@asynccontextmanager
-async def _finish_wal(deployment: Deployment, instance: Instance, primary: str) -> AsyncIterator[None]:
-    """If the clients are paused, do the work of the primary's shutdown while Pacemaker prepares that in the block."""
-    if not is_pooled(instance):
-        yield
-        return
-
-    async def finish() -> None:
-        paths = instance.paths
-        with suppress(MachineError, DeadlineExceeded):  # the shutdown may end the session, and does what is left
-            await psql(
-                deployment.machine(primary), instance.port, FINISH_WAL, programs=paths.programs, sockets=paths.sockets
-            )
-
-    finishing = asyncio.create_task(finish())
-    try:
-        yield
-    finally:
-        finishing.cancel()
-        await asyncio.wait([finishing])
 
 
 async def _set_score(deployment: Deployment, switch: Switch, score: int) -> None:
