@@ -24,6 +24,18 @@ select pg_switch_wal()
  where current_setting('archive_mode') <> 'off' and pg_current_wal_insert_lsn() - :'began' < 400;
 """
 
+# A quiet primary sends that padding beforehand, as messages of 256 kB that no logical slot decodes. Each waits for a
+# synchronous standby, so that other commits hardly wait. Space is left for the WAL of the next ten seconds. With a
+# segment that is three quarters full, a checkpoint also creates the next segment, on both servers.
+FILL_SEGMENT = """
+select pg_current_wal_insert_lsn() as began \\gset
+select pg_sleep(0.5);
+select 'select pg_logical_emit_message(true, ''tuchanka'', repeat(''0'', 262144))'
+  from pg_current_wal_insert_lsn() as now, pg_size_bytes(current_setting('wal_segment_size')) as bytes,
+       generate_series(2, floor((bytes - (now - '0/0') % bytes - 20 * (now - :'began')) / 264000)::int)
+ where not exists (select from pg_replication_slots where database = current_database()) \\gexec
+"""
+
 # Arguments: restore_command's program, the instance, its data directory, and a scratch file.
 FETCH_NEXT_HISTORY = """
 cd "$3"
@@ -33,9 +45,28 @@ rm -f "$4"
 """
 
 
+def _is_archived(deployment: Deployment, instance: Instance) -> bool:
+    return deployment.topology.archive is not None and instance.archive
+
+
+async def _try_statements(deployment: Deployment, instance: Instance, node: str, statements: str) -> None:
+    """Run statements on a node's server, whose shutdown may end the session."""
+    paths = instance.paths
+    with suppress(MachineError, DeadlineExceeded):
+        await psql(
+            deployment.machine(node), instance.port, statements, programs=paths.programs, sockets=paths.sockets
+        )
+
+
+async def fill_segment(deployment: Deployment, instance: Instance, primary: str) -> None:
+    """Write most of the padding with which the shutdown of an archiving primary would end its last WAL segment."""
+    if _is_archived(deployment, instance):
+        await _try_statements(deployment, instance, primary, FILL_SEGMENT)
+
+
 async def ask_for_next_timeline(deployment: Deployment, instance: Instance, standby: str) -> None:
-    """Have the standby ask the archive whether its next timeline is free; ``restore_command`` remembers the answer."""
-    if deployment.topology.archive is None or not instance.archive:
+    """Have the standby ask the archive whether its next timeline is free; ``restore_command`` keeps the answer."""
+    if not _is_archived(deployment, instance):
         return
     arguments = (FETCH, instance.name, instance.paths.data, f"{instance.paths.sockets}/{instance.name}.history-next")
     with suppress(MachineError, DeadlineExceeded):
@@ -48,15 +79,7 @@ async def finish_wal(deployment: Deployment, instance: Instance, primary: str) -
     if not is_pooled(instance):
         yield
         return
-
-    async def finish() -> None:
-        paths = instance.paths
-        with suppress(MachineError, DeadlineExceeded):  # the shutdown may end the session, and does what is left
-            await psql(
-                deployment.machine(primary), instance.port, FINISH_WAL, programs=paths.programs, sockets=paths.sockets
-            )
-
-    finishing = asyncio.create_task(finish())
+    finishing = asyncio.create_task(_try_statements(deployment, instance, primary, FINISH_WAL))
     try:
         yield
     finally:

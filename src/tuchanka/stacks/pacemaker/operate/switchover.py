@@ -29,7 +29,7 @@ from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.readiness import NEVER_BACK
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
-from tuchanka.stacks.pacemaker.operate.advance_work import ask_for_next_timeline, finish_wal
+from tuchanka.stacks.pacemaker.operate.advance_work import ask_for_next_timeline, fill_segment, finish_wal
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster
@@ -227,6 +227,7 @@ async def make_ready(deployment: Deployment, cluster: Cluster, switch: Switch, n
     await _catch_up(deployment, cluster, switch, note)
     instance = cluster.instance(switch.instance)
     source, target = deployment.machine(switch.source), deployment.machine(switch.target)
+    await fill_segment(deployment, instance, switch.source)
     await checkpoint(source, instance.paths, instance.port)
     # A restartpoint writes nothing unless the standby has replayed a newer checkpoint.
     on_primary = partial(
