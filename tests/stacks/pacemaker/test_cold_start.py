@@ -48,7 +48,7 @@ class Nodes:
             "inspect_candidate": lambda node, *_: replace(self.copies[node.name], marks=self.marks[node.name]),
             "hash_wal": lambda node, *_: self.hashes[node.name],
             "stop_node": lambda _, node: self.done.append(f"{node.name} stop"),
-            "start_node": lambda _, node: self.done.append(f"{node.name} start"),
+            "start_node": lambda _, node, _members: self.done.append(f"{node.name} start"),
         }
         for name in (*effects, "end_wait", "refuse_other_server", "keep_scores"):
             monkeypatch.setattr(cold_start, name, AsyncMock(side_effect=effects.get(name)))

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from functools import partial
 from typing import Literal
 
 from tuchanka.base.errors import DeploymentError, MachineError, SwitchoverRefused
@@ -33,12 +34,23 @@ SHOWN = "tuchanka-shown-*.service"
 START = 'systemctl start "$@" || { sleep 1; systemctl start "$@"; }'
 """On a busy node, corosync-qdevice can give up on its first heuristics. systemd restarts it, but reports that."""
 JOIN = f"systemctl start corosync\nsh -s {START_S:g} <<'END'\n{start_guard.SCRIPT}END\n{START}\n"
+MEET = """\
+systemctl start corosync
+timeout 5 sh -c 'until corosync-quorumtool -s | awk "/^Nodes:/ && \\$2 >= $0 {{ met = 1 }} END {{ exit !met }}"
+    do sleep 0.1; done' {members}
+"""
+"""Corosync aborts (``sender_node != NULL``) if a peer's quorum device registers while the nodes first meet."""
 
 
-async def start_units(node: Node, *units: str) -> None:
-    """Start the cluster's systemd ``units`` on a node without waiting for its peers, which it may then fence."""
+async def start_units(node: Node, *units: str, members: int = 1) -> None:
+    """Start the cluster's systemd ``units`` on a node, which may then fence the peers that it does not reach.
+
+    If several ``members`` start at once, Corosync first gets a few seconds to form their membership.
+    """
     await node.run(["install", "-D", "/dev/null", rejoin.MAY_START])
-    await node.run(["sh", "-c", START, "start", *units], timeout=START_S)
+    await node.run(
+        ["sh", "-c", MEET.format(members=members) * (members > 1) + START, "start", *units], timeout=START_S
+    )
 
 
 async def join_units(node: Node, *units: str) -> None:
@@ -50,13 +62,14 @@ async def join_units(node: Node, *units: str) -> None:
     await run_to_its_end(node, "the start of the cluster", JOIN, units, 2 * START_S)
 
 
-async def start_node(cluster: Cluster, node: Node) -> None:
+async def start_node(cluster: Cluster, node: Node, members: int = 1) -> None:
     """Start Corosync and Pacemaker on a node, allow promotions there, and re-enable its automatic start; repeatable.
 
     The resource agent promotes no copy that starts without the others (see ``pgsqlms.pl``), unless the file
     ``START_AGREED`` is newer than Corosync's start. The caller must therefore have compared the copies.
+    ``members`` is the number of nodes that the caller starts at once.
     """
-    await start_units(node, *services(cluster))
+    await start_units(node, *services(cluster), members=members if cluster.witness else 1)
     await node.run(["install", "-D", "/dev/null", START_AGREED])
     if has_boot_unit(cluster):
         await node.run(["sh", "-c", f"{ENABLE} {ON_BOOT}"])
@@ -132,7 +145,8 @@ async def start(deployment: Deployment, cluster: Cluster) -> None:
     shown = await together(
         *(node.run(["systemctl", "is-active", "--quiet", "pacemaker"], check=False) for node in nodes)
     )
-    begin = join_node if any(done.status == 0 for done in shown) else start_node
+    is_running = any(done.status == 0 for done in shown)
+    begin = join_node if is_running else partial(start_node, members=len(nodes))
     await together(*(begin(cluster, node) for node in nodes))
 
 

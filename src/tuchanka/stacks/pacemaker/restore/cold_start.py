@@ -210,7 +210,7 @@ async def carry_out(deployment: Deployment, cluster: Cluster, cold: ColdPlan, pr
         await together(*(keep_scores(machine, copies, cold.best) for machine in nodes))
         for name, confirmed in marks.items():
             await declare_sole(nodes, name, cold.best[name], confirmed, is_forced=name in cold.losses)
-        await together(*(start_node(cluster, deployment.machine(name)) for name in cold.start))
+        await together(*(start_node(cluster, deployment.machine(name), len(cold.start)) for name in cold.start))
 
 
 async def prepare_copies(
