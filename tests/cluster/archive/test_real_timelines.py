@@ -399,4 +399,4 @@ def test_the_target_of_a_switchover_asks_only_for_finished_segments(copies: Copi
     standby.promote()
     assert standby.ask("select count(*) from t") == 5
     asked = {*re.findall(r"archive-get (\S+)", (standby.folder / "asked").read_text())}
-    assert {name for name in asked if not name.endswith(".history")} == {damaged}
+    assert asked - {"00000001.history", "00000002.history"} == {damaged}  # their absence may be cached
