@@ -1,6 +1,7 @@
 """A machine that is reached by SSH alone: in the lab's network, behind a bastion, and as a user who needs sudo."""
 
 import asyncio
+import pickle
 import signal
 import subprocess
 import sys
@@ -54,7 +55,9 @@ def destination(lab: RealLab, labs_config: str, folder: Path, way: str) -> Desti
     config.write_text(f"Host {NAME}\n    {WAYS[way]}\n{labs_config}")
     enter = ("nsenter", f"--net={lab.paths.namespace_file}", "--") if way == "inside" else ()
     become = ("sudo", "-n") if way == "by sudo" else ()
-    return Destination(NAME, config, lab.paths.machine(NAME).run / "ssh", enter, become)
+    # A lab's ConnectTimeout suits a direct link. It would also cover the bastion's login, so servers have none.
+    limits = (f"ServerAliveCountMax={HANGS_S:.0f}",) if way == "behind a bastion" else ()
+    return Destination(NAME, config, lab.paths.machine(NAME).run / "ssh", enter, become, limits=limits)
 
 
 @pytest.fixture(params=WAYS)
@@ -151,22 +154,18 @@ def test_a_cancelled_command_is_killed_and_a_daemon_of_an_ended_one_is_not(node:
     asyncio.run(work())
 
 
-CALLER = """
-import asyncio, pathlib, sys
+CALLER = f"""
+import asyncio, pickle, sys
 from tuchanka.machines.ssh import SshNode
-from tuchanka.machines.ssh import Destination
-name, config, socket, *rest = sys.argv[1:]
-split = rest.index("become")
-way = Destination(name, pathlib.Path(config), pathlib.Path(socket), tuple(rest[:split]), tuple(rest[split + 1:]))
-asyncio.run(SshNode(way).run(["sh", "-c", {forever!r}]))
+asyncio.run(SshNode(pickle.loads(bytes.fromhex(sys.argv[1]))).run(["sh", "-c", {FOREVER!r}]))
 """
 
 
 def test_a_command_is_killed_with_its_caller(node: SshNode, lab: RealLab) -> None:
     way = node.destination
-    words = [way.name, str(way.config), str(way.socket), *way.enter, "become", *way.become]
-    with subprocess.Popen([sys.executable, "-c", CALLER.format(forever=FOREVER), *words]) as caller:
-        wait_for(lambda: sleepers(lab), "the command")
+    with subprocess.Popen([sys.executable, "-c", CALLER, pickle.dumps(way).hex()]) as caller:
+        wait_for(lambda: sleepers(lab) or caller.poll() is not None, "the command")
+        assert caller.poll() is None
         caller.kill()
     wait_for(lambda: not sleepers(lab), "the end of the command")
     ours = ["pgrep", "--full", f"ssh .*{way.config}"]
