@@ -330,7 +330,8 @@ def test_the_users_certificate_is_served_and_verified(bed: ProxyBed, tmp_path: P
         signed(tmp_path, name, f"{name}.test")
     files = {"certificate_file": "server.crt", "key_file": "server.key", "ca_file": "ca.crt"}
     keys = ", ".join(f"{key} = '{tmp_path / name}'" for key, name in files.items())
-    bed.start(vary(keys, "settings.ssl = 'on'"))
+    # PgBouncer keeps a connection whose handshake has failed, and opens no other, until this timeout.
+    bed.start(vary(f"{keys}, settings.server_connect_timeout = 5", "settings.ssl = 'on'"))
     verified = {
         "host": "server.test",
         "hostaddr": PROXY,
