@@ -10,9 +10,8 @@ from tests.random.days.advice import choose_command
 from tests.random.days.day import DAMAGE
 from tests.random.days.history import FAULTS, LONG_HOLE_BYTES, PROBES, REACTIONS, Damage, draw_history
 from tests.random.days.ledger import ARCHIVE, Commit, Ledger
-from tests.random.days.recorded import FOUND
 from tests.random.mortal import Wrong
-from tests.random.test_days import LONG
+from tests.random.test_days import DAYS
 from tests.real.lab import NODES
 
 A, B = NODES
@@ -42,7 +41,7 @@ def test_the_histories_have_every_fault_and_probe() -> None:
 
 def test_the_sample_keeps_its_faults() -> None:
     """After a change of the weights, choose the seeds of ``SAMPLE`` anew."""
-    faults = [fault for history in (*FOUND, *LONG) for fault in history.faults]
+    faults = [fault for history in DAYS for fault in history.faults]
     assert {f"{fault.kind} {fault.target}" for fault in faults} >= {*FAULTS} - {"mistake latest", "crash primary"}
     assert {fault.reaction for fault in faults} == {*REACTIONS}
     damages = {(fault.damage.kind, fault.damage.length >= LONG_HOLE_BYTES) for fault in faults if fault.damage}

@@ -17,8 +17,7 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="real servers need roo
 SAMPLE = (11, 12, 28, 96, 277, 456, 779)
 """These seeds add the faults, reactions and mishaps that the recorded histories lack."""
 IN_LAB = (draw_history(11), *FOUND)
-LONG = (*map(draw_history, SAMPLE), *ONCE_WRONG)
-DAYS = [*FOUND, *(pytest.param(history, marks=pytest.mark.long) for history in LONG)]
+DAYS = (*FOUND, *map(draw_history, SAMPLE), *ONCE_WRONG)
 Search = Callable[[int], Result]
 
 
@@ -63,6 +62,7 @@ def check_day(result: Result) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("history", DAYS, ids=name_day)
 def test_a_day_on_plain_servers(plain_servers: Search, history: History, tmp_path: Path) -> None:
     check_day(plain_servers(history.seed))

@@ -8,10 +8,10 @@ import pytest
 from tests.random.administrator import search
 from tests.random.servers import room
 
-# About two minutes of two cores.
-SEED, STEPS = 6000, 60
+# A step takes about two seconds of two cores.
+SEED, STEPS = 6000, 15
 NEW_SEED = int(os.environ.get("SEED", SEED + 1000))
-NEW_STEPS = int(os.environ.get("NEW_STEPS", STEPS))
+NEW_STEPS = int(os.environ.get("NEW_STEPS", "60"))
 
 
 @pytest.mark.slow

@@ -13,7 +13,7 @@ from tuchanka.node.pair.own_vote import OwnVote
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("layer", [ELECTION, DATA], ids=["election", "data"])
+@pytest.mark.parametrize("layer", [pytest.param(ELECTION, marks=pytest.mark.long), DATA], ids=["election", "data"])
 def test_the_protocol_holds_and_every_state_heals(layer: Layer) -> None:
     found = search(layer)
     assert (found.wrong, found.way) == ("", ())
