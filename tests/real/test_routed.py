@@ -20,7 +20,7 @@ from tests.real.conftest import Watched
 from tests.real.lab import AS_POSTGRES, UP_S, RealLab, new_lab, wait_for
 from tests.topologies import spell_out_example
 from tuchanka.cluster.deployment.folder import StateFolder
-from tuchanka.node.proxy.names import ProxyNames
+from tuchanka.node.proxy.names import LEASE_S, ProxyNames
 from tuchanka.services.proxy.service import RELOAD
 from tuchanka.stacks.pacemaker.render.role_checks import RESTART_ROLE_CHECKS
 from tuchanka.trials.faults.services import proxies
@@ -214,6 +214,19 @@ def test_the_proxies_resume_if_the_command_is_killed(routed: RealLab, after_s: f
         wait_for(lambda: ask(routed, host, "select 1") == "1", f"an answer through {proxy}")  # noqa: B023
     routed.run("up", seconds=UP_S)
     wait_for(lambda: not any(is_paused(routed, proxy) for proxy in PROXIES), "the end of both pauses")
+
+
+def test_no_client_gets_an_error_if_the_command_stalls(routed: RealLab, tmp_path: Path) -> None:
+    (standby,) = {*NODES} - {find_primary(routed)}
+    marks = [routed.on_disk(proxy, ProxyNames("shop").pause_mark[1:]) for proxy in PROXIES]
+    with run_clients(routed, tmp_path):
+        running = routed.start("switchover", "shop", "--to", standby, "--prewarm", "0")
+        running.wait_for(lambda: all(map(Path.exists, marks)), "the pause")
+        running.process.send_signal(signal.SIGSTOP)
+        time.sleep(LEASE_S + 2)
+        running.process.send_signal(signal.SIGCONT)
+        assert running.process.wait(UP_S) == 0, running.output
+    assert find_primary(routed) == standby
 
 
 def test_clients_in_both_halves_of_a_split_reach_one_primary_or_none(routed: RealLab) -> None:

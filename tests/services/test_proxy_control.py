@@ -123,6 +123,14 @@ def test_a_lease_ends_when_its_file_is_removed(proxy: FakeProxy):
     assert lease.measure_remaining() == 0
 
 
+def test_a_stall_of_the_proxy_does_not_end_a_lease(proxy: FakeProxy):
+    Path(proxy.names.lease).write_text("pg1\n")
+    lease = Lease(proxy.names.lease)
+    lease.measure_remaining()
+    proxy.time.sleep(10 * LEASE_S)
+    assert 0 < lease.measure_remaining() < LEASE_S
+
+
 def test_prepare_only_creates_the_route_and_watch_goes_on(proxy: FakeProxy):
     Path(proxy.names.route).unlink()
     assert (run_verb("prepare"), haproxy.read_route(proxy.names), proxy.refused) == (0, "-", [{5432, 5532}])
