@@ -30,6 +30,8 @@ NOT_RUNNING = (3, 4)
 RENEW = 'for _ in $(seq "$2"); do echo; touch --no-create "$1"; sleep "$3"; done'
 # Without a lease the pause lasts until HAProxy has a primary, which is at once unless the primary has just restarted.
 END = 'rm -f "$1"; while systemctl is-active --quiet "$2"; do sleep 0.05; done'
+# PgBouncer's logins follow the pause, and would compete with the caller's next probes.
+RESUMED = 'while [ -d "$1" ]; do echo; sleep 0.2; done; sleep 1'
 
 
 @asynccontextmanager
@@ -54,11 +56,11 @@ async def pause_clients(deployment: Deployment, instance: Instance, primary: str
         await together(*(_ask(machine, "sh", "-c", END, "resume", names.lease, names.pause) for machine in running))
 
 
-async def is_paused(deployment: Deployment, instance: Instance) -> bool:
-    """Say whether the instance's PgBouncer is paused on any proxy machine, so that its clients wait."""
+async def wait_for_resumed_clients(deployment: Deployment, instance: Instance, most_s: float) -> None:
+    """Wait at most so long until the instance's proxies have resumed their clients, and have logged in again."""
     names = instance.proxy.machines if instance.proxy and instance.proxy.is_pooled else ()
-    has_mark = ("test", "-d", ProxyNames(instance.name).pause_mark)
-    return any(await together(*(_ask(deployment.machine(name), *has_mark) for name in names)))
+    wait = ("sh", "-ec", RESUMED, "wait", ProxyNames(instance.name).pause_mark)
+    await together(*(_ask(deployment.machine(name), *wait, seconds=most_s) for name in names))
 
 
 async def _create_lease(machine: Node, names: ProxyNames, primary: str) -> bool:

@@ -1,4 +1,4 @@
-"""A switchover pads the last WAL segment before the shutdown, unless it would do so twice: real servers."""
+"""A switchover fills the last WAL segment before the shutdown, and begins no further segment: real servers."""
 
 import subprocess
 from collections.abc import Iterator
@@ -8,11 +8,11 @@ import pytest
 from tests.measure.heartbeat.server import Server, binaries, created
 from tests.patience import HANGS_S
 from tuchanka.node.postgres.psql import command
-from tuchanka.stacks.pacemaker.operate.advance_work import FILL_SEGMENT, FINISH_WAL
+from tuchanka.stacks.pacemaker.operate.advance_work import FILL_SEGMENT, FINISH_SEGMENT
 
 PROGRAMS = binaries()
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(PROGRAMS is None, reason="needs PostgreSQL's programs")]
-SEGMENT_HEADER_BYTES, MB = 40, 1 << 20
+MB = 1 << 20
 OFFSET = "select file_offset from pg_walfile_name_offset(pg_current_wal_insert_lsn());"
 WRITE = "select pg_logical_emit_message(true, '', repeat('x', {}));\n"
 
@@ -36,14 +36,12 @@ def find_offset_after(server: Server, statements: str) -> int:
     return int(output.split()[-1])
 
 
-def test_the_segment_is_finished_only_with_an_archive_and_without_other_writers(server: Server):
-    assert find_offset_after(server, FINISH_WAL) == SEGMENT_HEADER_BYTES
-    with_writer = FINISH_WAL.replace("checkpoint;", f"checkpoint;{WRITE.format(200)}")
-    assert find_offset_after(server, with_writer) > SEGMENT_HEADER_BYTES
-    server.sql("alter system set archive_mode = off")
-    server.stop()
-    server.start()
-    assert find_offset_after(server, FINISH_WAL) > SEGMENT_HEADER_BYTES
+def test_the_segment_is_finished_once_and_only_if_no_slot_would_see_that(server: Server):
+    for written in (0, 8 * MB, 15 * MB):
+        statements = f"{WRITE.format(written)}{FINISH_SEGMENT}{FINISH_SEGMENT}checkpoint;"
+        assert find_offset_after(server, statements) > 15.7 * MB
+    server.sql("select pg_create_logical_replication_slot('feed', 'pgoutput')", database="postgres")
+    assert find_offset_after(server, FINISH_SEGMENT) < MB
 
 
 def test_the_segment_is_filled_only_on_a_quiet_server_whose_slots_would_not_see_that(server: Server):

@@ -4,24 +4,28 @@ Nothing depends on this work: the servers do whatever is left, so its failures a
 """
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Coroutine
 from contextlib import asynccontextmanager, suppress
+from typing import Any
 
 from tuchanka.base.errors import DeadlineExceeded, MachineError
 from tuchanka.base.instance_paths import FETCH
+from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.node.postgres.psql import psql
 from tuchanka.services.proxy.service import is_pooled
 from tuchanka.topology.instance import Instance
 
-# A shutdown writes a checkpoint. With an archive, it also pads the last WAL segment, and sends all of that to the
-# standby. Both are done by then if nothing is written after these statements. So the segment is left alone if the
-# checkpoint's own records, of about 250 bytes, were not the only WAL: it would be padded twice.
-FINISH_WAL = """
-select pg_current_wal_insert_lsn() as began \\gset
-checkpoint;
-select pg_switch_wal()
- where current_setting('archive_mode') <> 'off' and pg_current_wal_insert_lsn() - :'began' < 400;
+# A shutdown writes a checkpoint. With an archive, it then pads the last WAL segment, and sends all of that to the
+# standby. Beside a checkpoint, this statement writes the padding as a message that no logical slot decodes, so that
+# the disk and the link work at the same time. The rest of the segment is for page headers and the checkpoint.
+FINISH_SEGMENT = """
+set synchronous_commit = local;
+select pg_logical_emit_message(true, 'tuchanka', repeat('0', (free * 0.99 - 65536)::int))
+  from pg_size_bytes(current_setting('wal_segment_size')) as bytes,
+       lateral (select bytes - (pg_current_wal_insert_lsn() - '0/0') % bytes) as segment (free)
+ where free between 262144 and 67108864
+   and not exists (select from pg_replication_slots where database = current_database());
 """
 
 # A quiet primary sends that padding beforehand, as messages of 256 kB that no logical slot decodes. Each waits for a
@@ -73,15 +77,19 @@ async def ask_for_next_timeline(deployment: Deployment, instance: Instance, stan
         await deployment.machine(standby).run(["sh", "-ec", FETCH_NEXT_HISTORY, "fetch", *arguments], user="postgres")
 
 
+async def finish_wal(deployment: Deployment, instance: Instance, primary: str) -> None:
+    """Do the work of the primary's shutdown, if pooled clients are paused and so add no further work."""
+    if is_pooled(instance):
+        scripts = ["checkpoint;\n", FINISH_SEGMENT] if _is_archived(deployment, instance) else ["checkpoint;\n"]
+        await together(*(_try_statements(deployment, instance, primary, script) for script in scripts))
+
+
 @asynccontextmanager
-async def finish_wal(deployment: Deployment, instance: Instance, primary: str) -> AsyncIterator[None]:
-    """If the clients are paused, do the work of the primary's shutdown while Pacemaker prepares that in the block."""
-    if not is_pooled(instance):
-        yield
-        return
-    finishing = asyncio.create_task(_try_statements(deployment, instance, primary, FINISH_WAL))
+async def do_meanwhile(work: Coroutine[Any, Any, None]) -> AsyncIterator[None]:
+    """Do this work beside the block, which does not wait for its end."""
+    task = asyncio.create_task(work)
     try:
         yield
     finally:
-        finishing.cancel()
-        await asyncio.wait([finishing])
+        task.cancel()
+        await asyncio.wait([task])

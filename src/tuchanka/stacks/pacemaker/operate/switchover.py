@@ -13,13 +13,13 @@ from dataclasses import replace
 from functools import partial
 
 from tuchanka.base.errors import DeadlineExceeded, MachineError, SwitchoverRefused, UnknownName
-from tuchanka.base.waiting import paced, together, wait_until
+from tuchanka.base.waiting import paced, wait_until
 from tuchanka.cluster.contract.operate import Switch, make_switchover_refusal
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.health import CAUGHT_UP_BYTES
 from tuchanka.cluster.promotability import find_promotion_obstacles
-from tuchanka.cluster.proxies import is_paused, pause_clients
+from tuchanka.cluster.proxies import pause_clients, wait_for_resumed_clients
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState
 from tuchanka.node.crm import make_score_command
 from tuchanka.node.postgres.controldata import lsn
@@ -29,7 +29,12 @@ from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.readiness import NEVER_BACK
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
-from tuchanka.stacks.pacemaker.operate.advance_work import ask_for_next_timeline, fill_segment, finish_wal
+from tuchanka.stacks.pacemaker.operate.advance_work import (
+    ask_for_next_timeline,
+    do_meanwhile,
+    fill_segment,
+    finish_wal,
+)
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster
@@ -243,21 +248,28 @@ async def make_ready(deployment: Deployment, cluster: Cluster, switch: Switch, n
 
 
 async def _shorten_shutdown(deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
-    """Repeat the primary's checkpoint while that makes it shorter: no client can write during the last, at shutdown.
+    """Leave few dirty buffers for the primary's last checkpoint, at shutdown, during which no client can write.
 
     Raises:
         SwitchoverRefused: the target fell behind meanwhile, and did not catch up.
     """
-    instance, began, previous_s = cluster.instance(switch.instance), time.monotonic(), math.inf
-    while True:
-        asked = time.monotonic()
-        await checkpoint(deployment.machine(switch.source), instance.paths, instance.port)
-        took_s = time.monotonic() - asked
-        if took_s < paced(QUICK_CHECKPOINT_S) or took_s > SHORTER * previous_s:
-            break
-        previous_s = took_s
+    instance, began = cluster.instance(switch.instance), time.monotonic()
+    await _repeat_checkpoint(deployment, instance, switch.source)
     if time.monotonic() - began > paced(BEGIN_S):
         await _catch_up(deployment, cluster, switch, note)
+        await _repeat_checkpoint(deployment, instance, switch.source)
+
+
+async def _repeat_checkpoint(deployment: Deployment, instance: Instance, node: str) -> None:
+    """Repeat a server's checkpoint while that makes it shorter."""
+    previous_s = math.inf
+    while True:
+        asked = time.monotonic()
+        await checkpoint(deployment.machine(node), instance.paths, instance.port)
+        took_s = time.monotonic() - asked
+        if took_s < paced(QUICK_CHECKPOINT_S) or took_s > SHORTER * previous_s:
+            return
+        previous_s = took_s
 
 
 async def _catch_up(deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
@@ -313,11 +325,12 @@ async def move(deployment: Deployment, cluster: Cluster, switch: Switch, note: N
         DeadlineExceeded: the old primary's shutdown, or the target's replay, stopped making progress.
     """
     instance = cluster.instance(switch.instance)
-    await together(
-        _shorten_shutdown(deployment, cluster, switch, note),
-        ask_for_next_timeline(deployment, instance, switch.target),
-    )
-    async with pause_clients(deployment, instance, switch.source), finish_wal(deployment, instance, switch.source):
+    await _shorten_shutdown(deployment, cluster, switch, note)
+    async with (
+        do_meanwhile(ask_for_next_timeline(deployment, instance, switch.target)),  # no sooner: the answer expires
+        pause_clients(deployment, instance, switch.source),
+        do_meanwhile(finish_wal(deployment, instance, switch.source)),
+    ):
         for _ in range(TRIES):
             await _set_score(deployment, switch, SCORE)
             if await _taken_over(deployment, cluster, switch, note):
@@ -355,6 +368,7 @@ async def _taken_over(deployment: Deployment, cluster: Cluster, switch: Switch, 
             return "moved" if primary == switch.target else None
         return "stayed" if primary == switch.source else None
 
+    await wait_for_resumed_clients(deployment, cluster.instance(switch.instance), paced(BEGIN_S))
     longest = timing.demote_timeout_s + timing.promote_timeout_s + 4 * timing.notify_timeout_s + SLACK_S
     result = await wait_until(
         decision,
@@ -382,9 +396,7 @@ async def _accepts_writes(deployment: Deployment, cluster: Cluster, switch: Swit
 
 
 async def _is_reachable(deployment: Deployment, cluster: Cluster, switch: Switch) -> bool:
-    """Say whether the clients are resumed, and the target has the primary's VIP, or without a VIP accepts writes."""
-    if await is_paused(deployment, cluster.instance(switch.instance)):
-        return False
+    """Say whether the target has the primary's VIP, or without a VIP accepts writes."""
     if not cluster.instance(switch.instance).has_vip:
         return await _accepts_writes(deployment, cluster, switch)
     vip = cluster.instance(switch.instance).primary_vip.address
