@@ -17,7 +17,7 @@ class MovedNames:
 
     def __getattr__(self, name: str) -> str:
         value = getattr(ProxyNames(self.instance), name)
-        return value if name in {"drain_table", "attribute"} else self.root + value
+        return value if name in {"drain_table", "bypass_table", "attribute"} else self.root + value
 
 
 if __name__ == "__main__":

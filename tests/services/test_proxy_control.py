@@ -211,7 +211,7 @@ def test_pools_shrink_to_the_budget_and_close_idle_connections_if_that_is_not_en
     proxy.console.ask.return_value = answer
     pools.PoolLimiter(proxy.console, proxy.settings).look()
     commands = [call.args[0] for call in proxy.console.ask.mock_calls]
-    assert commands == [f"SET default_pool_size = {size}", f"SET server_idle_timeout = '{timeout}'"]
+    assert commands[:2] == [f"SET default_pool_size = {size}", f"SET server_idle_timeout = '{timeout}'"]
     assert ("did not accept" in capsys.readouterr().err) == (answer is None)
 
 
@@ -220,10 +220,10 @@ def test_idle_server_connections_are_closed_as_long_as_clients_wait_for_a_primar
     limiter = pools.PoolLimiter(proxy.console, proxy.settings)
     for is_holding in (False, True, True, False):
         limiter.look(is_holding=is_holding)
-    assert [call.args[0].split("'")[1] for call in proxy.console.ask.mock_calls[1::2]] == ["600", "0.01", "600"]
+    assert [call.args[0].split("'")[1] for call in proxy.console.ask.mock_calls[1::3]] == ["600", "0.01", "600"]
 
 
-@pytest.mark.parametrize(("count", "questions", "commands"), [(1, 40, 80), (0, 2, 0)])
+@pytest.mark.parametrize(("count", "questions", "commands"), [(1, 40, 120), (0, 2, 0)])
 def test_a_silent_pgbouncer_is_asked_rarely(proxy: FakeProxy, count: int, questions: int, commands: int):
     proxy.console.ask_table.return_value = count * [POOL | {"sv_active": 1}]
     limiter = pools.PoolLimiter(proxy.console, proxy.settings)

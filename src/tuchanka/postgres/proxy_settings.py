@@ -5,6 +5,7 @@ import re
 from collections.abc import Iterator
 from contextlib import suppress
 
+from tuchanka.node.proxy.names import POOLER_ADDRESS
 from tuchanka.node.proxy.pools import SPARE_SHARE
 from tuchanka.postgres.config import CLIENT_DEFAULTS
 from tuchanka.postgres.effective import boolean
@@ -103,7 +104,7 @@ def render_database_entries(instance: Instance, port: int) -> Iterator[str]:
     for database in (database for database in instance.databases if can_have_entry(database.name)):
         size = database.pool_size
         limits = f" pool_size={size} max_db_connections={size}" if size else ""
-        yield f"{database.name} = host=127.0.0.1 port={port} pool_mode={database.pooling}{limits}"
+        yield f"{database.name} = host={POOLER_ADDRESS} port={port} pool_mode={database.pooling}{limits}"
 
 
 def derive_settings(instance: Instance, proxy: Proxy) -> dict[str, str]:
@@ -116,6 +117,7 @@ def derive_settings(instance: Instance, proxy: Proxy) -> dict[str, str]:
         "server_check_delay": "0.1",  # a test query finds a dead primary, so that the client's query is not lost
         "server_connect_timeout": str(LOGIN_WAIT_S),
         "server_idle_timeout": "600",
+        "server_lifetime": "3600",
         **{f"tcp_keep{name}": str(value) for name, value in derive_keepalives(instance).items()},
         **dict.fromkeys(("log_connections", "log_disconnections", "log_stats"), "0"),
         **{name: spell_for_pgbouncer(name, value) for name, value in proxy.settings.items()},

@@ -100,8 +100,8 @@ sub refuse_connections {
     my $table    = "table ip tuchanka-shutdown-$INSTANCE";
     my $elements = join ', ', map { "$_ timeout ${REFUSE_S}s" } split /,/, $addresses;
     my $set      = "set refused { type ipv4_addr; flags timeout; elements = { $elements }; }";
-    my $rule     = "ip saddr \@refused tcp dport $PORT tcp flags & (syn | ack) == syn reject with tcp reset";
-    my $chain    = "chain input { type filter hook input priority -1; $rule; }";
+    my $rule     = "ip saddr \@refused ip daddr != 127.0.0.0/8 tcp dport $PORT tcp flags & (syn | ack) == syn";
+    my $chain    = "chain input { type filter hook input priority -1; $rule reject with tcp reset; }";
     return 1 if system( 'nft', "$table; delete $table" . ( $elements ? "; $table { $set; $chain; }" : '' ) ) == 0;
     log_warning('nft has failed, so PgBouncer may disconnect its clients');
     return 0;

@@ -34,7 +34,7 @@ class Answer(StrEnum):
 class Worker:
     """The process of HAProxy that accepts connections, the node to which it sends them, and the nodes in use.
 
-    ``weighted`` has the backend and the name of each server with a weight.
+    ``weighted`` has the backend and the name of each server with a weight. ``relayed`` counts PgBouncer's sessions.
     """
 
     pid: int
@@ -42,6 +42,7 @@ class Worker:
     route: str = NO_NODE
     in_use: tuple[str, ...] = ()
     weighted: tuple[tuple[str, str], ...] = ()
+    relayed: int = 0
 
     @property
     def primaries(self) -> list[str]:
@@ -78,7 +79,8 @@ def find_worker(names: ProxyNames) -> Worker | None:
         row["svname"] for row in servers if row["# pxname"].startswith((SESSIONS, POOLER)) and row["scur"] != "0"
     )
     weighted = tuple((row["# pxname"], row["svname"]) for row in servers if row["weight"] != "0")
-    return Worker(int(pid[1]), answers, route[1] if route else NO_NODE, tuple(in_use), weighted)
+    relayed = sum(int(row["scur"]) for row in servers if row["# pxname"] == POOLER)
+    return Worker(int(pid[1]), answers, route[1] if route else NO_NODE, tuple(in_use), weighted, relayed)
 
 
 def set_weights(names: ProxyNames, worker: Worker, backend: str, chosen: Collection[str]) -> None:

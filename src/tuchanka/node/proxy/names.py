@@ -16,6 +16,8 @@ CHECK_EVERY_S, CHECK_S = 0.1, 1.0
 """HAProxy's interval between role checks, and the time for an answer."""
 PRIMARY_CHECK_EVERY_S = 0.3
 """The interval for a node that passes the check; HAProxy also allows each check this long to connect."""
+POOLER_ADDRESS = "127.54.32.1"
+"""HAProxy's address for PgBouncer. It has its own route, so it must be an address that nothing else uses."""
 NFT_S = 20.0
 LEASE_S = 3.0
 """A pause ends if its lease is not renewed for so long."""
@@ -29,7 +31,8 @@ class Settings:
     for a transaction. ``vips`` has the address of the proxies' VIP, if this machine can have it; while that address
     is being changed, it has the old and the new address. ``pool_sizes`` has the databases with their own size, and
     ``user_limit`` is PgBouncer's ``max_user_connections``. ``read_port`` is 0 if there is none. It leads to the nodes
-    and ``replicas``, for which ``streams`` has the application names of their WAL receivers.
+    and ``replicas``, for which ``streams`` has the application names of their WAL receivers. Connections to the
+    servers come from ``source``.
     """
 
     address: str
@@ -49,6 +52,8 @@ class Settings:
     read_lag_s: float = 0
     replicas: dict[str, str] = field(default_factory=dict)
     streams: dict[str, str] = field(default_factory=dict)
+    source: str = ""
+    lifetime: str = "3600"
 
     @property
     def ports(self) -> tuple[int, ...]:
@@ -100,6 +105,11 @@ class ProxyNames:
     def drain_table(self) -> str:
         """The nftables table that holds back new connections while the proxy is drained."""
         return f"tuchanka-proxy-{self.instance}-drain"
+
+    @property
+    def bypass_table(self) -> str:
+        """The nftables table that leads PgBouncer's connections past HAProxy."""
+        return f"tuchanka-proxy-{self.instance}-bypass"
 
     @property
     def attribute(self) -> str:

@@ -12,8 +12,10 @@ EVERY_S, RETRY_S = 0.25, 5.0
 LOGIN_EVERY_S, LOGIN_ENDS_S = 0.005, 2.0
 """A login that takes longer waits for a primary that this proxy lacks, which must not prevent a switchover."""
 SPARE_SHARE = 0.1
-"""HAProxy enforces the budget itself. This share stays free for new pools and for cancel requests."""
+"""HAProxy and the bypass enforce the budget. This share stays free for new pools and for cancel requests."""
 SCARCE_IDLE_TIMEOUT, HOLDING_IDLE_TIMEOUT = "1", "0.01"
+RECYCLING_LIFETIME = "10"
+"""PgBouncer spreads the replacement of a pool's connections over this time, and interrupts no transaction."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,17 +74,20 @@ def let_pools_grow(console: Session, settings: Settings) -> None:
 
 
 class PoolLimiter:
-    """Sets ``default_pool_size`` on PgBouncer's console, and closes idle pools if there are too many."""
+    """Sets ``default_pool_size`` on PgBouncer's console, and closes idle pools if there are too many.
+
+    ``wanted`` is the last count of the server connections, including those that have not logged in.
+    """
 
     def __init__(self, console: Session, settings: Settings) -> None:
         self._console, self._settings = console, settings
-        self._due, self._was_holding = 0.0, False
+        self._due, self._was_holding, self.wanted = 0.0, False, 0
 
-    def look(self, *, is_holding: bool = False) -> None:
+    def look(self, *, is_holding: bool = False, is_recycling: bool = False) -> None:
         """Adjust the size, if that is due.
 
         While clients wait for a primary (``is_holding``), idle server connections are closed: they may lead to a dead
-        machine, and a transaction that got one would fail.
+        machine, and a transaction that got one would fail. With ``is_recycling``, all connections are replaced soon.
         """
         if time.monotonic() < self._due and is_holding == self._was_holding:
             return
@@ -100,10 +105,18 @@ class PoolLimiter:
             )
             for row in rows
         ]
+        self.wanted = sum(int(count) for row in rows for column, count in row.items() if column.startswith("sv_"))
         size = decide_pool_size(pools, self._settings.budget, self._settings.pool_size, self._settings.pool_sizes)
         idle_timeout = self._settings.idle_timeout if size else SCARCE_IDLE_TIMEOUT
         if is_holding:
             idle_timeout = HOLDING_IDLE_TIMEOUT
-        for command in (f"SET default_pool_size = {max(size, 1)}", f"SET server_idle_timeout = '{idle_timeout}'"):
+        lifetime = self._settings.lifetime
+        if is_recycling:
+            lifetime = min(lifetime, RECYCLING_LIFETIME, key=float)
+        for command in (
+            f"SET default_pool_size = {max(size, 1)}",
+            f"SET server_idle_timeout = '{idle_timeout}'",
+            f"SET server_lifetime = '{lifetime}'",
+        ):
             if self._console.ask(command) is None:  # repeated each time, because a reload undoes it
                 sys.stderr.write(f"PgBouncer did not accept {command}\n")

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from tuchanka.node.proxy.address import VipOffer
+from tuchanka.node.proxy.bypass import Bypass
 from tuchanka.node.proxy.haproxy import (
     NO_NODE,
     POOLER,
@@ -132,6 +133,7 @@ class Watch:
     def __init__(self, names: ProxyNames, settings: Settings, console: Session) -> None:
         self._names, self._settings, self._console = names, settings, console
         self._probe, self.hold = PortProbe(), PoolerHold(names)
+        self.bypass = Bypass(names, settings, read_route(names)) if settings.budget else None
         self._balancer = ReadBalancer(names, settings) if settings.read_port else None
         self._answered_at = self._reached_at = self._refused_at = self._looked_at = time.monotonic()
         self._refused: set[int] | None = None
@@ -173,8 +175,9 @@ class Watch:
         """Point HAProxy at the primary, end the sessions on other nodes, and return that node or ``NO_NODE``."""
         names, last = self._names, read_route(self._names)
         route = decide_route(worker, last)
-        if self._settings.budget:  # before the map, whose change ends a pause
+        if self.bypass:  # before the map, whose change ends a pause
             self.hold.steer(worker, route, has_port_failed=self._probe.has_failed)
+            self.bypass.steer(worker, route)
         if route != worker.route:
             tell_haproxy(names.status_socket, f"set map {names.route} primary {SESSIONS}{route}")
         self._close_sessions({*worker.in_use, worker.route} - {route, NO_NODE})
@@ -234,7 +237,8 @@ def watch_haproxy(names: ProxyNames, settings: Settings, console: Session) -> No
         is_settled = watch.look()
         if settings.vips:
             offer.look(has_primary=primary_port.is_open() and is_settled)
-        if settings.budget:
-            limiter.look(is_holding=watch.hold.is_holding)
+        if watch.bypass:
+            limiter.look(is_holding=watch.hold.is_holding, is_recycling=watch.bypass.should_recycle)
+            watch.bypass.share_budget(limiter.wanted)
         notify_systemd(b"WATCHDOG=1")
         time.sleep(CHECK_EVERY_S if is_settled else SOON_S)

@@ -10,9 +10,9 @@ list_fixed() { grep -E "${fixed:?}" "$1"; }
 for folder in /etc/tuchanka/proxy/*; do
     [ -d "$folder" ] || continue
     instance=${folder##*/}
+    table="ip tuchanka-proxy-$instance"
     if [ ! -e "$folder/haproxy.cfg" ]; then
-        table="ip tuchanka-proxy-$instance"
-        [ ! -e "/run/proxy-route-$instance" ] || for name in "$table" "$table-drain"; do
+        [ ! -e "/run/proxy-route-$instance" ] || for name in "$table" "$table-drain" "$table-bypass"; do
             nft "table $name; delete table $name"
         done
         rm -rf "$folder" "/run/proxy-route-$instance" "/run/proxy-release-$instance"
@@ -30,5 +30,8 @@ for folder in /etc/tuchanka/proxy/*; do
         systemctl "$verb" "proxy-pgbouncer@$instance"
     fi
     ! systemctl is-active --quiet "proxy-haproxy@$instance" || systemctl restart "proxy-watch@$instance"
+    [ -e "$folder/pgbouncer.ini" ] || nft "table $table-bypass; delete table $table-bypass"
 done
+set -- /etc/tuchanka/proxy/*/pgbouncer.ini
+[ -e "$1" ] || ! command -v ip > /dev/null || ip route flush table local to exact "${pooler:?}"
 [ ! -d /usr/lib/tuchanka/proxy ] || rmdir --ignore-fail-on-non-empty /usr/lib/tuchanka/proxy

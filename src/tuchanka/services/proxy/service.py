@@ -1,7 +1,7 @@
 """The proxy as a service: the packages, files and units of its machines, and PgBouncer's role in the instance.
 
-With pooling, PgBouncer listens on the applications' port, and HAProxy behind it on 127.0.0.1. HAProxy always has the
-unpooled port. Sources: HAProxy's Configuration Manual; pgbouncer(5).
+With pooling, PgBouncer listens on the applications' port, and HAProxy behind it on the loopback interface. HAProxy
+always has the unpooled port. Sources: HAProxy's Configuration Manual; pgbouncer(5).
 
 HAProxy passes TLS on, so its clients see the server's certificate; PgBouncer presents its own.
 """
@@ -15,7 +15,7 @@ from typing import Literal
 
 from tuchanka.base.files import File
 from tuchanka.base.quoting import with_variables
-from tuchanka.node.proxy.names import CHECK_ROLE, CONTROL, LOOKUP_ROLE, ProxyNames
+from tuchanka.node.proxy.names import CHECK_ROLE, CONTROL, LOOKUP_ROLE, POOLER_ADDRESS, ProxyNames
 from tuchanka.services.base import Service, Sql, list_admitted_networks, unless_there
 from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.services.node_package import render_program
@@ -40,7 +40,9 @@ SECRET = LOOKUP_ROLE
 RELOAD_PGBOUNCER = "systemctl try-reload-or-restart 'proxy-pgbouncer@*'"
 FIXED = "^(listen_|pkt_buf|track_extra_parameters|disable_pqexec).*"
 """The lines of pgbouncer.ini that only a restart can change."""
-RELOAD = with_variables(resources.files(PACKAGE).joinpath("reload.sh").read_text(encoding="utf-8"), fixed=FIXED)
+RELOAD = with_variables(
+    resources.files(PACKAGE).joinpath("reload.sh").read_text(encoding="utf-8"), fixed=FIXED, pooler=POOLER_ADDRESS
+)
 PROXY_PATHS = ("/etc/tuchanka/proxy/", f"{CONTROL}/", f"{UNITS}/proxy-")
 """How the paths of all its files begin."""
 
@@ -145,7 +147,7 @@ class ProxyService(Service):
         return {path: file for instance in proxied for path, file in render_password_files(instance, secrets).items()}
 
     def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
-        """Yield the ports of each instance. With pooling, HAProxy has the first port on 127.0.0.1."""
+        """Yield the ports of each instance. With pooling, HAProxy has the first port on the loopback interface."""
         for instance in list_proxied(topology, machine):
             port, unpooled = list_proxy_ports(topology, instance)
             networks, name = list_admitted_networks(topology, instance), instance.name

@@ -14,6 +14,7 @@ from tuchanka.node.proxy.names import (
     CHECK_S,
     CONTROL,
     LOOKUP_ROLE,
+    POOLER_ADDRESS,
     PRIMARY_CHECK_EVERY_S,
     ProxyNames,
     Settings,
@@ -86,17 +87,19 @@ def _render_instance(topology: Topology, machine: str, instance: Instance, proxy
         read_lag_s=proxy.read_lag_s,
         replicas=replicas,
         streams={node: node for node in instance.nodes} | {name: name_replica(name) for name in replicas},
+        source=str(topology.machine(machine).address),
+        lifetime=of_pgbouncer["server_lifetime"],
     )
     tls = {"certificate_file": TLS_CERTIFICATE, "key_file": TLS_KEY, "ca_file": LAB_CA}
     values = asdict(settings) | {
         "instance": instance,
         "addresses": [settings.address, *settings.vips],
-        "source": topology.machine(machine).address,
         "proxy": proxy,
         "names": names,
         "system": FAMILY_PATHS[topology.family],
         "answers": Answer,
         "pooler": POOLER,
+        "pooler_address": POOLER_ADDRESS,
         "readers": READERS,
         "login_wait_s": LOGIN_WAIT_S,
         "rules": find_proxy_rules(topology, instance),
