@@ -1,6 +1,7 @@
 """The proxies' VIP on the recommended pair: planned work breaks no transaction, and a fault moves that VIP."""
 
 import json
+import os
 import re
 import shutil
 import signal
@@ -41,6 +42,8 @@ TOPOLOGY = parse(WITH_VIP, "pair.toml")
 FAULTS = [
     fault.name for fault in (*proxies.FAULTS, *network.FAULTS) if not unfit(fault, TOPOLOGY, *TOPOLOGY.clusters)
 ]
+PIN_COROSYNC = f"taskset --all-tasks --pid --cpu-list {min(os.sched_getaffinity(0))} $(pidof corosync)"
+"""Corosync spins at real-time priority while it waits for the witness. Two nodes would take two cores."""
 MAKE_OLDER = r"s/(Package: $ENV{PACKAGE}\n(?:.+\n)*?Version: .+)/$1~old/"
 """Changes only dpkg's record, so that apt installs the package again."""
 COUNT_REPLACED = "ls -l /proc/[0-9]*/exe 2> /dev/null | grep -c '/bin/postgres (deleted)'"
@@ -342,6 +345,8 @@ def test_trial_passes_with_one_node_answering(lab: RealLab, fault: str, tmp_path
     holder, other = find_holder(lab)
     if lab.primary != holder:  # a fault of a node hits the primary
         switch_over(lab)
+    for node in NODES:
+        lab.execute(node, "sh", "-ec", PIN_COROSYNC)
     lab.run("maintenance", "off", CLUSTER)  # without a command between them, three cuts are a flapping link
     trial = run_trial(lab, fault, tmp_path)
     assert (trial["recovered"], trial["unattended"], trial["lost"]) == (True, True, 0), trial["failures"]
