@@ -20,7 +20,7 @@ COLUMNS = {
     "wal_status invalidation_reason inactive_since",
     "pg_stat_get_activity": "pid backend_type wait_event",
     "pg_stat_get_wal_senders": "pid state flush_lsn",
-    "pg_stat_wal_receiver": "pid status last_msg_send_time last_msg_receipt_time",
+    "pg_stat_wal_receiver": "pid status received_tli last_msg_send_time last_msg_receipt_time",
 }
 DIALECT = {
     r"::text": "",
@@ -72,10 +72,10 @@ class FakeServer:
         self.tables["pg_replication_slots"].append({"slot_name": name, "slot_type": slot_type, **flags, **columns})
         (self.data / "pg_replslot" / name).mkdir()
 
-    def become_standby(self, receiver: str = "streaming") -> None:
+    def become_standby(self, receiver: str = "streaming", timeline: int = 2) -> None:
         (self.data / "standby.signal").touch()
         self.tables["pg_stat_wal_receiver"] = [
-            {"status": receiver, "last_msg_send_time": 1, "last_msg_receipt_time": 2}
+            {"status": receiver, "received_tli": timeline, "last_msg_send_time": 1, "last_msg_receipt_time": 2}
         ]
 
     def set_postmaster(self, pid: int, state: str) -> None:

@@ -151,7 +151,7 @@ def test_a_process_that_blocks_is_ended(blocked: str, tmp_path: Path, monkeypatc
 
 @pytest.mark.slow
 @pytest.mark.skipif(PROGRAMS is None, reason="needs PostgreSQL's server programs and a user to run them")
-def test_a_former_primary_drops_its_logical_slots_only_once_it_streams() -> None:
+def test_a_former_primary_drops_its_logical_slots_only_once_it_has_a_successor() -> None:
     assert PROGRAMS
     with created(PROGRAMS) as old, created(PROGRAMS) as new:
 
@@ -174,5 +174,9 @@ def test_a_former_primary_drops_its_logical_slots_only_once_it_streams() -> None
         (old.data / "standby.signal").touch()
         old.start()
         assert guard() == ["feed", "kept"]
+        (new.data / "standby.signal").touch()  # as after a blackout, when either copy may yet be promoted
         new.start()
+        until(lambda: old.sql("select 1 from pg_stat_wal_receiver where status = 'streaming'"), "the stream")
+        assert guard() == ["feed", "kept"]
+        new.sql("select pg_promote()")
         until(lambda: guard() == ["kept"], "the slot's removal")

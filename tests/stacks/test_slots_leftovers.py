@@ -10,7 +10,7 @@ import pytest
 
 from tests.stacks.fake_slots import PORT, FakeServer
 from tuchanka.node import slot_guard
-from tuchanka.node.slots.leftovers import WAS_PRIMARY
+from tuchanka.node.slots import leftovers
 
 FULL, ROOMY = "101", "0"
 """Reserves in percent that any disk lacks, and has."""
@@ -45,16 +45,22 @@ def test_a_former_primary_drops_its_unused_logical_slots_only_once_it_streams(
     assert (run_guard(), server.queries) == ("", 0)
     server.become_standby("starting")
     assert (run_guard(), server.effects) == ("", [])
+    server.become_standby(timeline=1)  # from another standby, before the election
+    assert (run_guard(), server.effects) == ("", [])
     server.become_standby()
     assert "dropped the logical slots feed on" in run_guard()
     server.add_slot("made_on_the_standby", "logical")
     assert (run_guard(), server.effects) == ("", ["drop feed"])
 
 
-def test_a_primary_is_marked_by_a_single_write(server: FakeServer, run_guard: Mock, monkeypatch: pytest.MonkeyPatch):
+def test_a_primary_is_marked_once_for_each_timeline(
+    server: FakeServer, run_guard: Mock, monkeypatch: pytest.MonkeyPatch
+):
     run_guard()
-    monkeypatch.setattr(Path, "touch", Mock(side_effect=OSError("written again")))
-    assert (run_guard(), (server.data / "pg_replslot" / WAS_PRIMARY).exists()) == ("", True)
+    (server.data / "pg_wal/0000001A.history").touch()
+    run_guard()
+    monkeypatch.setattr(Path, "write_text", Mock(side_effect=OSError("written again")))
+    assert (run_guard(), leftovers.read_own_timeline(server.data)) == ("", 26)
 
 
 @pytest.mark.parametrize("has_failover_slots", [True, False])

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.stacks.fake_slots import PORT, FakeServer
+from tuchanka.node.slots.leftovers import WAS_PRIMARY
 from tuchanka.node.slots.rules import SyncSettings
 from tuchanka.node.slots.sync import SlotSync, send_signal
 
@@ -93,15 +94,19 @@ def test_a_primary_advances_a_slot_that_is_behind_its_copy(server: FakeServer, c
     assert server.effects.count("snapshot") == snapshots
 
 
-@pytest.mark.parametrize(("receiver", "effects"), [("streaming", ["drop idle", "terminate 8"]), ("starting", [])])
-def test_a_former_primary_gives_up_its_failover_slots_only_once_it_streams(
-    server: FakeServer, receiver: str, effects: list[str]
+@pytest.mark.parametrize(
+    ("receiver", "timeline", "effects"),
+    [("streaming", 6, ["drop idle", "terminate 8"]), ("starting", 6, []), ("streaming", 5, [])],
+)
+def test_a_former_primary_gives_up_its_failover_slots_only_once_it_has_a_successor(
+    server: FakeServer, receiver: str, timeline: int, effects: list[str]
 ):
+    (server.data / "pg_replslot" / WAS_PRIMARY).write_text("5")
     server.add_slot("idle", "logical", failover=True)
     server.add_slot("in_use", "logical", failover=True, active_pid=8)
     server.add_slot("copy", "logical", failover=True, synced=True)
     server.add_slot("local", "logical")
-    server.become_standby(receiver)
+    server.become_standby(receiver, timeline)
     make_guard(server).maintain()
     assert server.effects == [*effects, "reload"]
     assert read_overrides(server) == {"synchronized_standby_slots": f"{B},{C}", "sync_replication_slots": "on"}

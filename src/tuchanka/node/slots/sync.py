@@ -19,7 +19,7 @@ from tuchanka.base.errors import HostError
 from tuchanka.base.files import write_atomically
 from tuchanka.node.postgres.streaming import STREAMS
 from tuchanka.node.session import Session
-from tuchanka.node.slots.leftovers import find_data
+from tuchanka.node.slots.leftovers import SUCCESSOR, find_data, read_own_timeline
 from tuchanka.node.slots.rules import STREAM_SLOT, SyncSettings, choose_awaited, render_overrides
 
 EVERY_S, WAKE_S, STUCK_S, STOP_S = 0.5, 3.0, 10.0, 1.0
@@ -47,9 +47,10 @@ select json_build_object(
  'worker', (select pid from activity where backend_type = 'slotsync worker'),
  'is_worker_asking', exists (select from activity where backend_type = 'slotsync worker' and wait_event ~* '^libpq'),
  'is_promotion_waiting', exists (select from activity where wait_event = 'ReplicationSlotsyncShutdown'))"""  # noqa: S608 - constants
-DROP_NAMESAKES = """
+DROP_NAMESAKES = f"""
 select case when active then pg_terminate_backend(active_pid)::text else pg_drop_replication_slot(slot_name)::text end
- from pg_replication_slots where failover and not synced and pg_is_in_recovery()"""
+ from pg_replication_slots where failover and not synced and pg_is_in_recovery()
+  and exists (select from {SUCCESSOR})"""  # noqa: S608 - constants
 HAS_SLOT = "select count(*) from pg_replication_slots where slot_name = '%s' and invalidation_reason is null"
 
 
@@ -116,7 +117,7 @@ class SlotSync:
         if status.is_standby:
             self._drive_worker(status, data)
             if status.receives and status.has_namesakes:
-                self._session.ask(DROP_NAMESAKES)
+                self._session.ask(DROP_NAMESAKES % read_own_timeline(data))
             # A standby names all other nodes, so that consumers wait from the first moment after its promotion.
             self._configure(render_overrides(settings, self._standbys, has_slot=self._has_slot_on_primary(status)))
             return
