@@ -211,7 +211,11 @@ def test_pools_shrink_to_the_budget_and_close_idle_connections_if_that_is_not_en
     proxy.console.ask.return_value = answer
     pools.PoolLimiter(proxy.console, proxy.settings).look()
     commands = [call.args[0] for call in proxy.console.ask.mock_calls]
-    assert commands[:2] == [f"SET default_pool_size = {size}", f"SET server_idle_timeout = '{timeout}'"]
+    assert commands == [
+        f"SET default_pool_size = {size}",
+        f"SET server_idle_timeout = '{timeout}'",
+        "SET server_lifetime = '3600'",
+    ]
     assert ("did not accept" in capsys.readouterr().err) == (answer is None)
 
 
