@@ -227,7 +227,10 @@ def wait_for_refusal(copies: Copies, reason: str) -> None:
 
     def is_refused() -> bool:
         copies.primary.ask("select pg_reload_conf()")
-        return reason in (said.read_text() if said.exists() else "")
+        try:
+            return reason in said.read_text()
+        except FileNotFoundError:  # also after each successful push
+            return False
 
     until(is_refused, "the refusal of a push")
 
