@@ -15,6 +15,8 @@ from tests.ports import reserve_port
 START = Path(__file__).with_name("loopback.sh")
 EXAMPLE = Path(__file__).parents[2] / "tests/servers.toml"
 NOWHERE = "  ProxyCommand false\n"
+BUSY_LOGIN_S = 120
+"""These servers share the processors and the disk with labs. The timeouts for a silent peer grow with this value."""
 
 
 @dataclass(frozen=True)
@@ -68,8 +70,8 @@ def sshds(folder: Path, names: Collection[str]) -> Iterator[dict[str, Sshd]]:
         yield {name: stack.enter_context(sshd(folder, name)) for name in names}
 
 
-def write_ssh_config(file: Path, servers: Mapping[str, Sshd]) -> Path:
+def write_ssh_config(file: Path, servers: Mapping[str, Sshd], login_s: int = BUSY_LOGIN_S) -> Path:
     """Write a configuration by which these servers are reached, and no other host."""
-    file.write_text("".join(f"Host {name}\n{server.way}  ProxyCommand none\n" for name, server in servers.items()))
-    file.write_text(f"{file.read_text()}Host *\n{NOWHERE}")
+    hosts = "".join(f"Host {name}\n{server.way}  ProxyCommand none\n" for name, server in servers.items())
+    file.write_text(f"{hosts}Host *\n{NOWHERE}  ConnectTimeout {login_s}\n")
     return file

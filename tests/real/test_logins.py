@@ -20,7 +20,7 @@ from tuchanka.base.sections import read_sections, side_by_side
 from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.machines.servers import Server, server
+from tuchanka.machines.servers import LOGIN_S, Server, server
 from tuchanka.machines.slowness import wait_for_slow_machines
 from tuchanka.migrations.servers.r02_directories import find_migration
 from tuchanka.topology.load import load
@@ -46,7 +46,7 @@ WORDS = ["a b", "'", '"$HOME"', "*", "", "\\", "\\\\n", "line\nbreak", "wow!x", 
 @contextmanager
 def reached(folder: Path, setup: str) -> Iterator[tuple[Server, Sshd]]:
     with sshd(folder, "one", setup) as running:
-        node = server("one", "one", str(write_ssh_config(folder / "ssh_config", {"one": running})))
+        node = server("one", "one", str(write_ssh_config(folder / "ssh_config", {"one": running}, LOGIN_S)))
         node._login_s = int(HANGS_S)
         try:
             yield node, running

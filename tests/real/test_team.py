@@ -16,7 +16,7 @@ import pytest
 
 from tests.conftest import ROOT
 from tests.patience import HANGS_S, until
-from tests.real.loopback import EXAMPLE, Sshd, sshd, sshds, write_ssh_config
+from tests.real.loopback import BUSY_LOGIN_S, EXAMPLE, Sshd, sshd, sshds, write_ssh_config
 from tuchanka.base.instance_paths import PGPASS, SPARE_PGPASS
 from tuchanka.services.base import TLS_KEY
 
@@ -44,8 +44,8 @@ class Administrator:
         self.environment = {**os.environ, "XDG_STATE_HOME": str(self.home / "state")}
         self.reach(*self.servers)
 
-    def reach(self, *names: str) -> Administrator:
-        write_ssh_config(self.config, {name: self.servers[name] for name in names})
+    def reach(self, *names: str, login_s: int = BUSY_LOGIN_S) -> Administrator:
+        write_ssh_config(self.config, {name: self.servers[name] for name in names}, login_s)
         return self
 
     def start(self, *options: str) -> subprocess.Popen[str]:
@@ -138,7 +138,7 @@ def test_the_api_holds_the_lock_only_during_a_call(ann: Administrator, bob: Admi
 
 def test_a_suspended_command_stops_and_overwrites_nothing(ann: Administrator, bob: Administrator) -> None:
     pg1 = ann.servers["pg1"]
-    with ann.start() as sleeper:
+    with ann.reach(*ALL, login_s=20).start() as sleeper:  # the servers end the lock after twice that time
         tell(sleeper, "", "locked")
         tell(sleeper, "change stale")
         tell(sleeper, "wait", answer="")
