@@ -220,6 +220,9 @@ class FakeMachine:
         self._must_be_on()
         return ["echo", self.name, *argv]
 
+    async def interactive_command(self, argv: Sequence[str]) -> list[str]:
+        return await self.command(argv)
+
     async def put(self, files: Mapping[str, File]) -> None:
         """Keep the files."""
         self._must_be_on()

@@ -2,6 +2,7 @@
 
 import asyncio
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -77,7 +78,13 @@ async def check_commands(node: Server) -> None:
 @pytest.mark.parametrize(
     "condition", [pytest.param(name, marks=pytest.mark.long) if name in COVERED else name for name in CONDITIONS]
 )
-def test_commands_and_their_output_pass_unchanged(tmp_path: Path, condition: str) -> None:
+def test_commands_and_their_output_pass_unchanged(
+    tmp_path: Path, condition: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    terminal = SimpleNamespace(isatty=lambda: True)  # the administrator's, which a program on pipes must not get
+    monkeypatch.setattr(
+        "tuchanka.machines.ssh.sys", SimpleNamespace(stdin=terminal, stdout=terminal, executable=sys.executable)
+    )
     with reached(tmp_path, CONDITIONS[condition]) as (node, running):
         argv = asyncio.run(node.command(["sh", "-c", 'read -r line; echo "$line"; read -r line; printf end; exit 4']))
         pipe = subprocess.PIPE

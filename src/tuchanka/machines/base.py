@@ -351,6 +351,9 @@ class Node(Runner, Ready, Protocol):
     async def get(self, path: str) -> bytes:
         """Read a file."""
 
+    async def interactive_command(self, argv: Sequence[str]) -> list[str]:
+        """Return ``command`` for a program that has this process's standard streams, which may be a terminal."""
+
 
 class Machine(Node, Power, Link, Console, Watchdog, Pause, Stall, DiskHang, Bmc, WatchdogFailure, Protocol):
     """A machine as every lab provider makes them.

@@ -205,11 +205,10 @@ class Server(SshNode):
         await self.log_in()
         return await super().execute(argv, stdin, user, timeout)
 
-    async def command(self, argv: Sequence[str]) -> list[str]:
-        """Return the command of this host that runs ``argv`` on the server, while this process lives."""
+    async def _make_command(self, argv: Sequence[str], terminal: str) -> list[str]:
         # The caller can't repeat the command, so find out first how the server treats a session.
         await self.execute(["true"], b"", None, PROBE_S)
-        return await super().command(argv)
+        return await super()._make_command(argv, terminal)
 
 
 @cache

@@ -538,12 +538,17 @@ class SshNode(Executor):
             return status, read_all(output), read_all(errors)
 
     async def command(self, argv: Sequence[str]) -> list[str]:
-        """Return the local ssh command line that runs ``argv`` on the machine; it works while this process lives.
+        """Return the local ssh command line that runs ``argv`` on the machine; it works while this process lives."""
+        return await self._make_command(argv, "")
 
-        The remote command gets a terminal if this process has one.
-        """
+    async def interactive_command(self, argv: Sequence[str]) -> list[str]:
+        """Return ``command`` for a remote program that gets a terminal if this process has one."""
+        has_terminal = sys.stdin.isatty() and sys.stdout.isatty()
+        return await self._make_command(argv, os.environ.get("TERM", "dumb") if has_terminal else "")
+
+    async def _make_command(self, argv: Sequence[str], terminal: str) -> list[str]:
+        """Return the ssh command line; ``terminal`` is the remote program's TERM, or empty for no terminal."""
         master = await self._connection.connected()
-        terminal = os.environ.get("TERM", "dumb") if sys.stdin.isatty() and sys.stdout.isatty() else ""
         destination, mark, framed = master.destination, f"{master.mark}.{USERS}", self._noisy and not terminal
         marked = partial(marked_line, argv, mark=mark, terminal=terminal, framed=framed)
         line, mode = destination.login_line(marked, has_terminal=bool(terminal)), "-t" if terminal else "-T"

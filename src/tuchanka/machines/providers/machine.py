@@ -65,6 +65,10 @@ class Executor(ABC):
     async def command(self, argv: Sequence[str]) -> list[str]:
         """Return the command of this host that runs ``argv`` on the machine; see ``Runner``."""
 
+    async def interactive_command(self, argv: Sequence[str]) -> list[str]:
+        """Return ``command`` for a program that has this process's standard streams, which may be a terminal."""
+        return await self.command(argv)
+
     async def run(
         self,
         argv: Sequence[str],

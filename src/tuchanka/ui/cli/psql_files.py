@@ -120,7 +120,7 @@ def run_among_files(node: Node, command: Sequence[str], invocation: Invocation) 
     """Run psql's ``command`` on the node with the invocation's arguments and files; return its exit status."""
     environment = {**ENVIRONMENT, "TERM": os.environ.get("TERM", "dumb")}
     with _lend_files(node, invocation) as beginning:
-        argv = run(node.command([*beginning, *command, *invocation.arguments]))
+        argv = run(node.interactive_command([*beginning, *command, *invocation.arguments]))
         status = subprocess.run(argv, env=environment, check=False).returncode
     return status if status >= 0 else 128 - status
 

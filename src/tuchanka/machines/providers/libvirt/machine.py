@@ -61,10 +61,9 @@ class LibvirtMachine(GuestMachine):
         await self.must_be_on()
         return await super().execute(argv, stdin, user, timeout)
 
-    async def command(self, argv: Sequence[str]) -> list[str]:
-        """Return the command of this host that runs ``argv`` on the machine."""
+    async def _make_command(self, argv: Sequence[str], terminal: str) -> list[str]:
         await self.must_be_on()
-        return await super().command(argv)
+        return await super()._make_command(argv, terminal)
 
     # --- Power
 
