@@ -2,7 +2,9 @@
 
 import asyncio
 import json
+import os
 import re
+import signal
 import socket
 import subprocess
 import time
@@ -46,6 +48,7 @@ from tuchanka.node.proxy.haproxy import Answer
 from tuchanka.node.proxy.watch import UNREACHABLE_S
 from tuchanka.node.role_check.answers import Role
 from tuchanka.node.role_check.server import RoleHandler
+from tuchanka.node.session import Session
 from tuchanka.postgres.proxy_settings import SETTABLE, find_server_sslmode
 from tuchanka.services.proxy.service import SECRET, render_removal
 from tuchanka.topology.load import parse
@@ -213,6 +216,28 @@ def test_a_failover_fails_only_the_transactions_in_progress(bed: ProxyBed, fault
         bed.answer(pg2=PRIMARY)
         assert [answer.result() for answer in asked] == 4 * [{NODES["pg2"]}]
         assert (failed.result(), ask_all([idle])) == ({"ended"}, {NODES["pg2"]})
+
+
+def test_pooled_clients_wait_while_the_primary_recovers_from_a_crash(bed: ProxyBed):
+    bed.start(silence_s=HANGS_S)
+    observing = Session(str(bed.folder), 5432, "role-check")
+    with closing(connect(POOLED)) as idle, closing(observing), ThreadPoolExecutor() as pool:
+        idle.execute("select")
+        ((writer,),) = bed.server.sql("select pid from pg_stat_activity where backend_type = 'background writer'")
+        ((victim,),) = bed.server.sql("select pid from pg_stat_activity where usename = 'app' limit 1")
+        os.kill(writer, signal.SIGSTOP)  # the recovery waits for its end, or kills it after five seconds
+        os.kill(victim, signal.SIGKILL)
+        until(lambda: observing.ask("select") is None and observing.is_rejected, "the rejection of a login")
+        bed.answer(pg1=Role(is_rejecting=True))
+        until(lambda: ("for:pgbouncer", "pg1") not in bed.look().weighted, "the hold")
+        asked = pool.submit(ask_all, [idle])
+        until(lambda: asked.done() or count_pooled(bed, "cl_waiting"), "the query")
+        with suppress(ProcessLookupError):
+            os.kill(writer, signal.SIGCONT)
+        until(lambda: observing.ask("select 1"), "the end of the recovery")
+        assert not observing.is_rejected
+        bed.answer(pg1=PRIMARY)
+        assert asked.result() == {NODES["pg1"]}
 
 
 @pytest.mark.parametrize("keys", ["pool_size = 20", "settings.server_check_delay = 0"])

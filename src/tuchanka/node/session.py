@@ -18,6 +18,9 @@ FAILED, READING, WRITING, CONNECTED = 0, 1, 2, 3
 """libpq's PostgresPollingStatusType."""
 SUCCEEDED = (1, 2)
 """PGRES_COMMAND_OK and PGRES_TUPLES_OK."""
+USUAL_ERRORS, ONLY_SQLSTATE = 1, 3
+"""libpq's PGVerbosity."""
+CANNOT_CONNECT_NOW = b"57P03"
 SUPERUSER = "user=postgres dbname=postgres " + format_conninfo(
     synchronous_commit="on",
     default_transaction_read_only="off",
@@ -52,7 +55,7 @@ def as_postgres() -> Iterator[None]:
 def _load_libpq() -> ctypes.CDLL:
     libpq = ctypes.CDLL("libpq.so.5")
     libpq.PQconnectStart.restype = libpq.PQgetResult.restype = ctypes.c_void_p
-    libpq.PQgetvalue.restype = libpq.PQfname.restype = ctypes.c_char_p
+    libpq.PQgetvalue.restype = libpq.PQfname.restype = libpq.PQerrorMessage.restype = ctypes.c_char_p
     return libpq
 
 
@@ -66,6 +69,8 @@ class Session:
         self._connection: ctypes.c_void_p | None = None
         self._state, self._began = FAILED, 0.0
         self._prepared = ""
+        self.is_rejected = False
+        """Whether the last login has failed because the server was starting, stopping, or recovering from a crash."""
 
     def ask(self, query: str, *, prepare: bool = False, seconds: float = ASK_S) -> list[str] | None:
         """Return the first row of the result, an empty list for no row, or ``None`` if the server gave no answer.
@@ -145,12 +150,18 @@ class Session:
         if self._connection is None:
             with as_postgres():
                 self._connection = ctypes.c_void_p(self._libpq.PQconnectStart(self._target.encode()))
+            self._libpq.PQsetErrorVerbosity(self._connection, ONLY_SQLSTATE)  # a failed login has no result with it
             self._state = WRITING if self._libpq.PQsocket(self._connection) >= 0 else FAILED
             self._began = time.monotonic()
         while self._state in {READING, WRITING} and self._wait(self._state, end):
             with as_postgres():  # libpq opens the files that a server's primary_conninfo names
                 self._state = self._libpq.PQconnectPoll(self._connection)
-        if self._state == FAILED or (self._state != CONNECTED and time.monotonic() > self._began + CONNECT_S):
+        self.is_rejected = self._state == FAILED and CANNOT_CONNECT_NOW in self._libpq.PQerrorMessage(
+            self._connection
+        )
+        if self._state == CONNECTED:
+            self._libpq.PQsetErrorVerbosity(self._connection, USUAL_ERRORS)
+        elif self._state == FAILED or time.monotonic() > self._began + CONNECT_S:
             self.close()
         return self._state == CONNECTED
 

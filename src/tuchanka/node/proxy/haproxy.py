@@ -27,6 +27,7 @@ class Answer(StrEnum):
     PRIMARY = "200"
     STANDBY = "901"
     INQUORATE = "902"
+    REJECTING = "903"
     UNKNOWN = ""
 
 
@@ -95,9 +96,8 @@ def set_weights(names: ProxyNames, worker: Worker, backend: str, chosen: Collect
 def _read_answer(row: dict[str, str]) -> Answer:
     if row["check_status"].endswith("L7OK"):
         return Answer.PRIMARY
-    return next(
-        (answer for answer in (Answer.STANDBY, Answer.INQUORATE) if answer == row["check_code"]), Answer.UNKNOWN
-    )
+    failures = (Answer.STANDBY, Answer.INQUORATE, Answer.REJECTING)
+    return next((answer for answer in failures if answer == row["check_code"]), Answer.UNKNOWN)
 
 
 def read_route(names: ProxyNames) -> str:

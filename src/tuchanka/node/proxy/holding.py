@@ -9,7 +9,7 @@ import math
 import sys
 import time
 
-from tuchanka.node.proxy.haproxy import NO_NODE, POOLER, Worker, set_weights
+from tuchanka.node.proxy.haproxy import NO_NODE, POOLER, Answer, Worker, set_weights
 from tuchanka.node.proxy.names import ProxyNames
 
 UNCONFIRMED_S = 10.0
@@ -25,10 +25,10 @@ class PoolerHold:
         self._names, self._failed_at = names, -math.inf
 
     def steer(self, worker: Worker, route: str, *, has_port_failed: bool) -> None:
-        """Lead the connections to the node ``route``, unless there is none, or its port has failed a probe."""
+        """Lead the connections to the node ``route``, unless there is none, or it rejects logins or a probe."""
         if route in worker.primaries:
             self._failed_at = -math.inf
-        elif route == NO_NODE or has_port_failed:
+        elif route == NO_NODE or has_port_failed or worker.answers.get(route) is Answer.REJECTING:
             self._failed_at = time.monotonic()
         was_holding, self.is_holding = self.is_holding, time.monotonic() < self._failed_at + UNCONFIRMED_S
         set_weights(self._names, worker, POOLER, () if self.is_holding else (route,))

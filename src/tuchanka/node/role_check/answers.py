@@ -26,7 +26,8 @@ class Role:
 
     ``is_confirmed``: the node has quorum, and Pacemaker has promoted the server if that is a primary. ``position`` is
     the WAL that is written or replayed. ``standbys`` maps a primary's streaming standbys to their ``sync_state``.
-    ``is_inquorate``: Corosync runs, and says that the node has no quorum.
+    ``is_inquorate``: Corosync runs, and says that the node has no quorum. ``is_rejecting``: the server
+    rejects logins, because it starts, stops or recovers; Patroni's nearest state is ``starting``.
     """
 
     name: str = ""
@@ -34,12 +35,13 @@ class Role:
     position: int = 0
     standbys: Mapping[str, str] = field(default_factory=dict)
     is_inquorate: bool = False
+    is_rejecting: bool = False
 
     def to_document(self) -> dict[str, Any]:
         """Return the keys of Patroni's document that apply here, and ``quorum`` if the node has lost that."""
         quorum = {"quorum": False} if self.is_inquorate else {}
         if not self.name:
-            return {"state": "unknown", "role": "unknown", **quorum}
+            return {"state": "starting" if self.is_rejecting else "unknown", "role": "unknown", **quorum}
         replication = [{"application_name": name, "sync_state": state} for name, state in self.standbys.items()]
         xlog = {"location" if self.name == "primary" else "replayed_location": self.position}
         return {"state": "running", "role": self.name, "xlog": xlog, "replication": replication, **quorum}

@@ -55,7 +55,7 @@ class Observer:
         # Pacemaker is asked once for each time as a primary: a server that was promoted by hand is never confirmed.
         self._is_promoted = is_primary and is_quorate and (self._is_promoted or self._confirm_promotion())
         if not row:
-            return Role(is_inquorate=is_inquorate)
+            return Role(is_inquorate=is_inquorate, is_rejecting=self._session.is_rejected)
         if row[3] == "t":
             self._streamed_at = time.monotonic()
         if is_primary:

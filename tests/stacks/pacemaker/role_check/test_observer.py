@@ -18,7 +18,7 @@ HERE, THERE = (Mock(stdout=f"resource shop-clone is running on: {node} Promoted\
 
 class Node:
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        self._sources, self.time = Mock(), SteppedTime(monkeypatch, observer)
+        self._sources, self.time = Mock(is_rejected=False), SteppedTime(monkeypatch, observer)
         self.pacemaker = Mock(return_value=HERE)
         monkeypatch.setattr(observer, "Quorum", lambda: self._sources)
         monkeypatch.setattr(
