@@ -3,6 +3,7 @@
 import asyncio
 import os
 from collections.abc import Iterator
+from datetime import UTC
 
 import pytest
 
@@ -12,9 +13,10 @@ from tests.random.ground import Ground, ground
 from tests.random.recoveries import CONFIG, DATA, INSTANCE, PORT, PROGRAMS, REPOSITORY, History
 from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError, InputError
+from tuchanka.base.times import parse_time
 from tuchanka.node.archive.resolve import resolve_target
 from tuchanka.node.archive.restore import Recovered, refill
-from tuchanka.node.archive.target import LATEST, make_target
+from tuchanka.node.archive.target import LATEST, Target
 from tuchanka.node.replica.rescue import rescue_copy, resolve_rescue
 from tuchanka.node.restore.node_state import KeptInstance
 
@@ -62,7 +64,7 @@ def make_mistake(history: History, mistake: str) -> str:
 
 
 def rescue(history: History, time: str) -> Recovered:
-    node, target = history.hands.node, make_target(at=time, position=None, latest=False, timezone="UTC")
+    node, target = history.hands.node, Target("time", parse_time(time, 0, UTC))
     recovered = asyncio.run(rescue_copy(node, KEPT, asyncio.run(resolve_rescue(node, KEPT, target, print)), print))
     history.shell(f"{START} -o '{APART}'")
     return recovered

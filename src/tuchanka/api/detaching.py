@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 
 from tuchanka.api.call import Call
 from tuchanka.api.opening import load_topology, lock_deployment, lock_servers, require_recent_nodes
+from tuchanka.api.recovery_times import read_recovery_time
 from tuchanka.api.running import run
 from tuchanka.base.errors import InputError, TuchankaError
 from tuchanka.cluster.deployment.servers import Servers
@@ -14,7 +15,6 @@ from tuchanka.machines.servers import without_login_retries
 from tuchanka.manage.procedure.record import end_stopping_changes
 from tuchanka.manage.procedure.tasks import carry_out
 from tuchanka.manage.replicas import disaster, handover, promotion, rescue
-from tuchanka.node.archive.target import make_target
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,7 +113,7 @@ def rescue_replica(call: Call, name: str, time: str, review: Review) -> Detachme
     """If ``review`` accepts the plan, recover a delayed replica to a time as an isolated copy; return the plan."""
     topology, _ = load_topology(call)
     cluster, replica = topology.find_replica(name)
-    at = make_target(at=time, position=None, latest=False, timezone=topology.timezone).at
+    at = read_recovery_time(call, time, topology.timezone)
     if not (replica.delay_s and at):
         hint = "run 'tuchanka archive restore INSTANCE --at TIME' for an earlier time"
         raise InputError(

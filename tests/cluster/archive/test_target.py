@@ -3,11 +3,13 @@
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
+from zoneinfo import ZoneInfo
 
 import pytest
 
 from tests.refusals import raises_code
 from tuchanka.base.errors import InputError
+from tuchanka.base.times import parse_time
 from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.archive.pgbackrest import NOTHING, parse_info
 from tuchanka.node.archive.target import (
@@ -26,7 +28,8 @@ FIRST = INFO.backups[0].ended
 
 
 def target(at: str | None = None, position: str | None = None, *, latest: bool = False) -> Target:
-    return make_target(at=at, position=position, latest=latest, timezone="Europe/Berlin")
+    moment = None if at is None else parse_time(at, 0, ZoneInfo("Europe/Berlin"))
+    return make_target(at=moment, position=position, latest=latest)
 
 
 def test_a_time_without_a_zone_is_the_topology_s():
@@ -47,15 +50,13 @@ def test_positions_and_the_end():
         (None, None, False, "no recovery target"),
         ("2026-11-27", "0/1", False, "no recovery target"),
         (None, "0/1", True, "no recovery target"),
-        ("yesterday", None, False, "is not a valid time"),
-        ("0001-01-01T00:00+05:00", None, False, "is not a valid time"),
         (None, "0/1; drop", False, "is not an LSN"),
         (None, "0/123456789", False, "is not an LSN"),
     ],
 )
 def test_what_can_not_be_read(at: str | None, position: str | None, latest: bool, what: str):
     with pytest.raises(InputError, match=what) as caught:
-        make_target(at=at, position=position, latest=latest, timezone="Etc/UTC")
+        target(at, position, latest=latest)
     assert "\n" not in str(caught.value)
 
 
@@ -155,16 +156,9 @@ def test_a_point_without_a_commit_on_one_side_has_none_in_its_summary():
     assert POINT.summarize()["first_discarded"] is None
 
 
-@pytest.mark.parametrize("time", ["2026-10-25 02:30:00", "2026-03-29 02:30:00"], ids=["repeated", "skipped"])
-def test_a_time_at_a_change_of_the_clocks_needs_its_offset(time: str):
-    with raises_code(InputError, "ambiguous-time", rf"{time}\+01:00"):
-        make_target(at=time, position=None, latest=False, timezone="Europe/Berlin")
-    assert " 00:30:00" in str(make_target(at=f"{time}+02:00", position=None, latest=False, timezone="Europe/Berlin"))
-
-
 @pytest.mark.parametrize("time", ["2026-11-27 14:05:07 UTC", "2026-10-25 02:30:07.10165 UTC"])
 def test_a_time_is_accepted_as_tuchanka_prints_it(time: str):
-    assert str(make_target(at=time, position=None, latest=False, timezone="Europe/Berlin")) == time
+    assert str(target(time)) == time
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,7 @@ from tuchanka.manage.apply.transition import Transition, make_transition
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.procedure.tasks import Procedure
 from tuchanka.node.archive.pgbackrest import NOTHING, Info
-from tuchanka.node.archive.target import Target, make_target
+from tuchanka.node.archive.target import Target
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster, Topology
 
@@ -49,7 +49,6 @@ class Samples:
     def __init__(self, lab: Lab, *, is_on: bool, is_full: bool) -> None:
         cluster, self.is_full = lab.topology.clusters[0], is_full
         steps = (ReplaceKeys("prod"),) if is_on else (RestartStack("prod", (), ()),)
-        then = datetime(2026, 1, 1, tzinfo=UTC).isoformat()
         self.known: dict[Any, Any] = {
             **dict.fromkeys((Deployment, Lab, Servers), lab),
             Topology: lab.topology,
@@ -58,7 +57,7 @@ class Samples:
             Progress: Silent(),
             Transition: make_transition(lab, lab.topology),
             Work: Work(steps, (), (), ("prod",), ("prod",)),
-            Target: make_target(at=then, position=None, latest=False, timezone=""),
+            Target: Target("time", datetime(2026, 1, 1, tzinfo=UTC)),
             Move: Move("shop", "shop", "shop@18" if is_on else "shop", ("shop",), "shop"),
             Info: NOTHING,
             bool: is_on,

@@ -91,4 +91,4 @@ def test_the_file_alone_needs_no_server_and_no_vip(tuchanka: Tuchanka, file: Pat
 
 def test_bad_words_are_refused_before_anything_is_asked(tuchanka: Tuchanka, file: Path) -> None:
     tuchanka("--topology", file, "ready").refused(2, "has the instances shop, books")
-    tuchanka("--topology", file, "explain", "--since", "lately").refused(2, "is not a time")
+    tuchanka("--topology", file, "explain", "--since", "lately").refused(2, "is not a valid time")

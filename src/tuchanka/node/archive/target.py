@@ -4,7 +4,6 @@ import re
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any, Literal
-from zoneinfo import ZoneInfo
 
 from tuchanka.base.errors import InputError
 from tuchanka.node.archive.lineage import Lineage
@@ -13,7 +12,6 @@ from tuchanka.node.archive.pgbackrest import Backup, Info
 from tuchanka.node.postgres.controldata import lsn, position_text
 from tuchanka.node.postgres.wal import Segment
 
-EXAMPLE = 'use the form "2026-11-27 14:05:00", or with a time zone like "2026-11-27T14:05:00+01:00"'
 PAGE_BYTES, PAGE_HEADER_BYTES, SEGMENT_HEADER_BYTES = 8192, 24, 40
 KINDS = {
     "PREPARE": "PREPARE TRANSACTION",
@@ -54,40 +52,21 @@ class Target:
 LATEST = Target("latest")
 
 
-def make_target(
-    *, at: str | None, position: str | None, latest: bool, timezone: str, timeline: int | None = None
-) -> Target:
-    """Return what the user asks for; a time without a zone is in ``timezone``.
+def make_target(*, at: datetime | None, position: str | None, latest: bool, timeline: int | None = None) -> Target:
+    """Return what the user asks for.
 
     Raises:
-        InputError: the arguments are not exactly one target, or the target can't be read.
+        InputError: the arguments are not exactly one target, or the LSN can't be read.
     """
     if [at is not None, position is not None, latest].count(True) != 1:
         raise InputError("no recovery target", hint="pass exactly one of --at TIME, --lsn POSITION and --latest")
     if at is not None:
-        return Target("time", at=parse_time(at, timezone), timeline=timeline)
+        return Target("time", at=at, timeline=timeline)
     if position is not None:
         if not re.fullmatch(r"[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}", position):
             raise InputError(f"{position!r} is not an LSN", hint='use the form "0/3000060"')
         return Target("lsn", position=position.upper(), timeline=timeline)
     return replace(LATEST, timeline=timeline)
-
-
-def parse_time(text: str, timezone: str) -> datetime:
-    """Return a time in UTC; a time without a zone is in ``timezone``.
-
-    Raises:
-        InputError: the text is no time, or a change of the clocks has repeated or skipped that time.
-    """
-    try:
-        time = datetime.fromisoformat(re.sub(r"(?i)(:[\d.]+) ?(UTC|GMT)$", r"\1+00:00", text.strip()))
-        first, second = (time.replace(tzinfo=time.tzinfo or ZoneInfo(timezone), fold=fold) for fold in (0, 1))
-        if first.utcoffset() == second.utcoffset():
-            return first.astimezone(UTC)
-    except (ValueError, OverflowError) as error:
-        raise InputError(f"{text!r} is not a valid time", hint=EXAMPLE, code="invalid-time") from error
-    what = f"{text!r} is ambiguous, because the clocks of {timezone} changed then"
-    raise InputError(what, hint=f'pass "{first}" or "{second}"', code="ambiguous-time")
 
 
 def check_target(target: Target, info: Info, now: float, instance: str, way: Lineage | None = None) -> Backup:

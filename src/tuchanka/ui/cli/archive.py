@@ -12,6 +12,7 @@ from rich.table import Table
 from rich.text import Text
 
 from tuchanka.api.opening import lock_deployment, open_as_deployed
+from tuchanka.api.recovery_times import read_recovery_time
 from tuchanka.api.running import run
 from tuchanka.base.durations import format_duration
 from tuchanka.base.errors import InputError, TuchankaError
@@ -228,7 +229,10 @@ def archive_verify(context: typer.Context, instance: AnyInstance = None) -> None
 def archive_restore(
     context: typer.Context,
     instance: OneInstance,
-    at: Annotated[str | None, typer.Option("--at", help="Recover to this time.", show_default=False)] = None,
+    at: Annotated[
+        str | None,
+        typer.Option("--at", help="Recover to this time: '20 minutes ago', 'yesterday 14:00'.", show_default=False),
+    ] = None,
     lsn: Annotated[str | None, typer.Option("--lsn", help="Recover to this LSN.", show_default=False)] = None,
     latest: Annotated[bool, typer.Option("--latest", help="Recover to the end of the archived WAL.")] = False,
     timeline: Timeline = None,
@@ -273,8 +277,8 @@ def archive_restore(
         if aside is None
         else nullcontext(open_as_deployed(call_of(context))) as deployment
     ):
-        zone = deployment.topology.timezone
-        target = make_target(at=at, position=lsn, latest=latest, timezone=zone, timeline=timeline)
+        moment = read_recovery_time(call_of(context), at, deployment.topology.timezone)
+        target = make_target(at=moment, position=lsn, latest=latest, timeline=timeline)
         target = replace(target, backup=backup)
         _, chosen = select_archived_instances(deployment, instance)[0]
         if aside is not None:

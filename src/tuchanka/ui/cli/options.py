@@ -6,7 +6,6 @@ import shutil
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass
-from datetime import datetime
 from pathlib import Path
 from typing import Annotated
 
@@ -14,6 +13,7 @@ import typer
 
 from tuchanka.api.call import Call, by_hand
 from tuchanka.base.errors import InputError
+lazy from tuchanka.base.times import parse_time
 
 # In the installed package, or in the checkout.
 PLACES = (Path(__file__).parents[2] / "docs", Path(__file__).parents[4] / "docs")
@@ -106,15 +106,5 @@ def seconds_of(text: str) -> float:
 
 
 def moment_of(text: str, now: float) -> float:
-    """Parse ``--since``, an age such as ``2h`` before ``now`` or an ISO date in local time, into a Unix time.
-
-    Raises:
-        InputError: it is neither.
-    """
-    if ago := re.fullmatch(r"-?(\d{1,9})([smhd])", text):
-        return max(0.0, now - int(ago[1]) * (UNITS | {"d": 86400})[ago[2]])
-    try:
-        return max(0.0, datetime.fromisoformat(text).timestamp())
-    except ValueError:
-        hint = "use a form such as 20m, 2h, 7d or '2027-01-31 09:00'"
-        raise InputError(f"{text!r} is not a time", where="--since", hint=hint, code="invalid-time") from None
+    """Parse ``--since`` into a Unix time; a time without an offset is in this computer's time zone."""
+    return max(0.0, parse_time(text, now).timestamp())

@@ -8,6 +8,7 @@ import typer
 from rich.text import Text
 
 from tuchanka.api.opening import load_topology, open_as_deployed
+from tuchanka.api.recovery_times import read_recovery_time
 from tuchanka.api.running import run
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.deployment.model import Deployment
@@ -115,8 +116,8 @@ def staging_refresh(
     script_text = read_script(script) if script else None
     deployment, copy = _open_copy(context, instance, host, directory, port, tuple(allow or ()))
     copy = replace(copy, databases=tuple(dict.fromkeys(databases or ())))
-    is_latest, zone = at is None and lsn is None, deployment.topology.timezone
-    target = make_target(at=at, position=lsn, latest=is_latest, timezone=zone, timeline=timeline)
+    moment = read_recovery_time(call_of(context), at, deployment.topology.timezone)
+    target = make_target(at=moment, position=lsn, latest=at is None and lsn is None, timeline=timeline)
     target = replace(target, backup=backup)
     with TerminalProgress() as progress:
         planned = run(
