@@ -26,7 +26,8 @@ Code = Literal[
     "refused", "room", "score", "settings", "slot", "sorting", "stopped", "unknown", "wal", "wraparound",
     "writes-outside", "wrong-role",
     # A copy, with an alarm that ``counts`` the code
-    "archive", "backup", "checksum", "drift", "durability", "expiry", "freeze", "replica", "vacuum", "vanished",
+    "archive", "backup", "checksum", "connections", "drift", "durability", "expiry", "freeze", "lock-wait",
+    "open-transaction", "replica", "slow-commits", "vacuum", "vanished",
 ]
 # fmt: on
 

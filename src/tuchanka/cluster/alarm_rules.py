@@ -11,6 +11,7 @@ from tuchanka.base.advice import Advice, advise
 from tuchanka.base.findings import Code
 
 STATUS, RESTORE = ("tuchanka", "status"), ("tuchanka", "restore", "CLUSTER")
+TOP = ("tuchanka", "top", "ABOUT")
 
 
 @dataclass(frozen=True, slots=True)
@@ -221,6 +222,34 @@ SPECIFIC = (
         counts="freeze",
         says="has a database whose transaction IDs are running out: writes stop at an age of 2.1 billion",
         advice=advise("run {} for the database, and find out what holds back autovacuum", *STATUS),
+    ),
+    Alarm(
+        *("LockWait", "warning", "tuchanka_instance_lock_waits", ">", 0, 20),
+        help="1 while sessions wait long for a lock, or for an old transaction.",
+        counts="lock-wait",
+        says="has sessions that wait behind a lock: their application may hang",
+        advice=advise("run {} to see the sessions and their blockers", *TOP),
+    ),
+    Alarm(
+        *("TransactionOpen", "warning", "tuchanka_instance_transactions_left_open", ">", 0, 20),
+        help="Above 0 while a transaction has been idle for ten minutes, or prepared for an hour.",
+        counts="open-transaction",
+        says="has a transaction that was left open: it holds locks, and dead rows accumulate",
+        advice=advise("run {} to see its last statement", *TOP),
+    ),
+    Alarm(
+        *("ConnectionsRunningOut", "warning", "tuchanka_instance_connections_scarce", ">", 0, 20),
+        help="1 while 90 % of the primary's connections for clients are in use.",
+        counts="connections",
+        says="is running out of connections: new clients may be refused",
+        advice=advise("run {} to see who has them", *TOP),
+    ),
+    Alarm(
+        *("CommitsSlow", "warning", "tuchanka_instance_commits_slow", ">", 0, 20),
+        help="1 while commits wait ten seconds or more for a synchronous standby.",
+        counts="slow-commits",
+        says="has commits that wait long for the standby: writers may time out",
+        advice=advise("run {} for the cause", *STATUS),
     ),
     Alarm(
         *("DatabaseMissing", "critical", "tuchanka_instance_databases_missing", ">", 0, 30),

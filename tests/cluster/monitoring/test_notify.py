@@ -182,6 +182,15 @@ def test_an_alarm_waits_for_its_delay_and_is_closed_only_when_it_has_ended(tmp_p
     assert list_waiting(boot(tmp_path)) == ["closed StandbyMissing"]
 
 
+def test_a_stall_on_another_node_asks_for_an_early_look(tmp_path: Path):
+    monitor = boot(tmp_path)
+    for stalls, interval in (([], QUIET_S), (["lock"], ALERT_S), (["lock"], QUIET_S), ([], ALERT_S)):
+        now = monitor.changed_at + 100
+        news = {"tuchanka2a": News(), "tuchanka2b": News({"krogan2": CopyNews("primary", stalls=stalls)})}
+        monitor.note_news(news, Clock(now, now))
+        assert monitor.choose_interval(now) == interval
+
+
 def test_a_quiet_cluster_gets_few_looks(tmp_path: Path):
     monitor = boot(tmp_path)
     assert [monitor.choose_interval(monitor.changed_at + later) for later in (1, 100)] == [ALERT_S, QUIET_S]

@@ -15,7 +15,8 @@ T = TypeVar("T")
 class CopyNews:
     """A server by its own word; its role is ``unknown`` while it runs and does not answer.
 
-    ``streams`` and ``reaches_vip`` concern a standby, and the other fields a primary.
+    ``streams`` and ``reaches_vip`` concern a standby, and the other fields a primary. ``stalls`` are the kinds
+    that ``postgres.stalls`` has found.
     """
 
     role: Literal["primary", "standby", "down", "unknown"]
@@ -26,6 +27,7 @@ class CopyNews:
     is_blocked: bool = False
     has_vip: bool = True
     has_clients: bool = True
+    stalls: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)

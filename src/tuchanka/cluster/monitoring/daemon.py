@@ -25,7 +25,7 @@ from tuchanka.cluster.monitoring.exposition import UNREADABLE
 from tuchanka.cluster.monitoring.interface import Interface
 from tuchanka.cluster.monitoring.monitor import Monitor
 from tuchanka.cluster.monitoring.outbox import Outbox, make_message
-from tuchanka.cluster.monitoring.sampling import can_reach_vip, take_sample
+from tuchanka.cluster.monitoring.sampling import can_reach_vip, list_stalls, take_sample
 from tuchanka.cluster.monitoring.settings import MonitorSettings, read_settings
 from tuchanka.cluster.monitoring.view import Join
 from tuchanka.node.common.files import REPORT
@@ -45,7 +45,7 @@ LOG = logging.getLogger(__name__)
 
 SAMPLE_S, NEWS_S, STIRRED_S = 1.0, 5.0, 2.0
 """The intervals of the samples, of the news, and of the news while something is happening."""
-VIP_SAMPLES, FAILURES_RECORDED = 5, 2
+VIP_SAMPLES, STALL_SAMPLES, FAILURES_RECORDED = 5, 15, 2
 LONGEST_PAUSE_S, FAILURES_REPORTED = 60, 5
 
 
@@ -56,6 +56,7 @@ def _watch_copy(monitor: Monitor, instance: Instance) -> None:
     """
     session = Session(instance.paths.sockets, instance.port, "tuchanka-monitor")
     last: Sample | None = None
+    stalls: list[str] = []
     node, last_links = monitor.settings.cluster.node(monitor.settings.node), tuple[link_settings.LinkState, ...]()
     watch, interface = monitor.watches[instance.name], Interface(str(find_client_address(node)))
     for number in itertools.count():
@@ -63,7 +64,9 @@ def _watch_copy(monitor: Monitor, instance: Instance) -> None:
         sample, news = take_sample(session, instance)
         seen_at = time.time() if sample else asked_at
         links = link_settings.parse_links(read_text(link_settings.REPORT)) if node.client_address else ()
-        news = replace(news, has_clients=not link_settings.lacks_clients(links))
+        if monitor.receivers and number % STALL_SAMPLES == 0:
+            stalls = list_stalls(session) if news.role == "primary" else []
+        news = replace(news, has_clients=not link_settings.lacks_clients(links), stalls=stalls)
         has_link = interface.has_link and news.has_clients
         monitor.note_sample(instance.name, sample, news, seen_at, has_link=has_link)
         if instance.has_vip and (watch.vip_failures or number % VIP_SAMPLES == 0):

@@ -96,9 +96,9 @@ class Monitor:
     def note_news(self, news: Mapping[str, News], clock: Clock) -> None:
         """Process each answering monitor's status, and queue the availability incident's message and a heartbeat."""
         with self._lock:
-            earlier_changes = [change.state for change in self.desk.situation.changes]
+            earlier_signs = self._list_signs()
             self.desk.hear(news, clock)
-            if earlier_changes != [change.state for change in self.desk.situation.changes]:
+            if earlier_signs != self._list_signs():
                 self.changed_at = clock.steady
             service = self.desk.situation.service
             incidents = []
@@ -114,6 +114,12 @@ class Monitor:
                 heartbeat = make_message(self.settings, "heartbeat", service.summary)
                 self.outbox.record(self.outbox.memory, self._address_message(heartbeat, "info"))
             self._lock.notify_all()
+
+    def _list_signs(self) -> list[str]:
+        """Return what the nodes' news say about open changes and stalls; any difference asks for an early look."""
+        situation = self.desk.situation
+        stalls = (kind for news in situation.news.values() for copy in news.copies.values() for kind in copy.stalls)
+        return [*(change.state for change in situation.changes), *stalls]
 
     def wait_for_news(self) -> None:
         """Wait until the next status exchange with the other nodes' monitors has ended, for at most ``ALERT_S``."""

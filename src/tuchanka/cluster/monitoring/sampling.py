@@ -11,6 +11,7 @@ from tuchanka.node.data_directory import PID_FILE, is_working_in, parse_postmast
 from tuchanka.node.guard.node import has_address
 from tuchanka.node.pair.settings import PairFiles
 from tuchanka.node.session import Session
+from tuchanka.postgres import stalls
 from tuchanka.topology.instance import Instance
 
 ANSWER_S, CONNECT_S = 15.0, 2.0
@@ -23,6 +24,7 @@ SAMPLE = """select extract(epoch from pg_postmaster_start_time()),
  current_setting('synchronous_standby_names'), extract(epoch from pg_last_xact_replay_timestamp()),
  case when pg_is_in_recovery() then pg_is_wal_replay_paused() end
  from pg_stat_replication where state = 'streaming'"""
+STALLS = f"select string_agg(kind, ' ') from jsonb_object_keys({stalls.render_query()}) kind"  # noqa: S608
 
 
 def take_sample(session: Session, instance: Instance) -> tuple[Sample | None, CopyNews]:
@@ -49,6 +51,12 @@ def take_sample(session: Session, instance: Instance) -> tuple[Sample | None, Co
         has_vip=not instance.has_vip or has_address(str(instance.primary_vip.address)),
     )
     return Sample(started, int(timeline, 16), 0, int(senders), is_alone, float(last_commit or 0)), news
+
+
+def list_stalls(session: Session) -> list[str]:
+    """Return the kinds of stalls that the local server has; none without an answer."""
+    row = session.ask(STALLS, seconds=ANSWER_S)
+    return row[0].split() if row else []
 
 
 def _may_be_primary(data: str) -> bool:

@@ -1,4 +1,4 @@
-"""Slow dangers that a failover would not cure: damaged pages and backups, certificates, slots, old rows. Pure."""
+"""Dangers that a failover would not cure: damaged pages and backups, certificates, slots, old rows, stalls. Pure."""
 
 import json
 import shlex
@@ -14,6 +14,7 @@ from tuchanka.base.findings import Finding
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited
 from tuchanka.node.archive.paths import CHECKER, FIRST, SECOND, STORE_CA, Repository
 from tuchanka.node.postgres.psql import as_owner, command
+from tuchanka.postgres import stalls
 from tuchanka.services.base import DIRECTORY_CA, EXPIRY_S, TLS_CERTIFICATE
 from tuchanka.topology.databases import format_marker
 from tuchanka.topology.instance import Instance
@@ -29,6 +30,7 @@ UNUSED_S, UNARCHIVED_S = 15, 300
 # A certificate that was replaced after the last reload is not the certificate that the server presents.
 QUERIES = f"""
 select 'server ' || jsonb_build_object(
+ 'stalls', {stalls.render_query()},
  'damaged', (select coalesce(jsonb_agg(coalesce(datname, 'the shared catalogs')), '[]') from pg_stat_database
    where checksum_last_failure > now() - interval '28 days'),
  'unfrozen', (select jsonb_object_agg(datname, greatest(xids, mxids))
@@ -149,7 +151,8 @@ def _judge_backlog(age_s: float, failure: str) -> Iterator[Finding]:
 
 
 def _judge_server(server: Mapping[str, Any]) -> Iterator[Finding]:
-    """Yield the findings for lost databases, bad checksums, overdue freezing, and slots that hold back VACUUM."""
+    """Yield the findings for stalls, lost databases, bad checksums, overdue freezing, and slots that hold VACUUM."""
+    yield from stalls.judge_stalls(server.get("stalls", {}))
     for database in server.get("vanished") or ():
         hint = "recover it from the archive; if it was moved or is not needed, remove its table, and apply"
         yield Finding("vanished", f"has lost the declared database {database}", hint)

@@ -292,7 +292,7 @@ def check_server(copy: Copy, facts: Facts | None, primary: Facts | None) -> Iter
         yield Finding(
             "behind",
             f"has a replay lag of {copy.lag_s:.0f} s",
-            "check the standby's disk I/O and long-running queries",
+            "check the link to the standby, its disk I/O, and its long-running queries",
         )
 
 
