@@ -227,6 +227,13 @@ def test_logs_show_the_journal_and_the_console(lab: RealLab) -> None:
     assert "Debian" in lab.run("logs", "tuchanka2a", "--console").stdout
 
 
+def test_logs_and_top_find_the_primary(lab: RealLab) -> None:
+    lab.run("psql", INSTANCE, "--", "-c", "select 1 / 0 as quotient", status=1)
+    found = lab.run("logs", INSTANCE, "--since", "5 minutes ago", "--level", "error", "--grep", "QUOTIENT").stdout
+    assert [line.split()[3] for line in found.splitlines()] == ["ERROR:", "STATEMENT:"]
+    assert json.loads(lab.run("top", INSTANCE, "--json").stdout)["node"] == lab.primary
+
+
 def test_snapshots_lists_the_stages_each_machine_has_behind_it(lab: RealLab) -> None:
     found = json.loads(lab.run("snapshots", "--json").stdout)
     assert found["tuchanka2a"] == found["tuchanka2b"] == ["create", "install", "setup"]

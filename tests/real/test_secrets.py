@@ -66,7 +66,7 @@ def test_no_log_has_a_secret_in_it(lab: RealLab, machine: str) -> None:
     paths = lab.paths.machine(machine)
     assert_without_secrets(lab, paths.log.read_text(), "supervisor.log")
     assert_without_secrets(lab, lab.run("logs", machine, "--console").stdout, "console")
-    assert_without_secrets(lab, lab.run("logs", machine).stdout, "journal")
+    assert_without_secrets(lab, lab.execute(machine, "journalctl", "--all"), "journal")
 
 
 @pytest.mark.parametrize("machine", MACHINES)

@@ -64,7 +64,7 @@ MANAGED = ADOPTED | {"apply", "switchover", "standby", "unstandby", "maintenance
 """The commands that accept an adopted cluster with ``managed = true``."""
 DEPLOYED = MANAGED | {
     *("forget", "up", "cluster", "fence", "update", "upgrade", "move", "jobs", "notify", "heartbeat", "psql", "uri"),
-    *("leave", "staging", "replicas", "detach"),
+    *("leave", "staging", "replicas", "detach", "top"),
     *("render", "archive", "roles", "watchdog", "reboot", "hand-back", "acceptance", "events"),
 }
 """The commands that accept servers that ``apply`` has deployed. Other commands fail when they load the topology."""

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv4Network
 from typing import Annotated, Literal, TypeAlias
 
-from tuchanka.base.errors import UnknownName
+from tuchanka.base.errors import InputError, UnknownName
 from tuchanka.base.system_paths import Family
 from tuchanka.topology import top_keys
 from tuchanka.topology.environment import IN_LAB, ON_SERVERS, Environment
@@ -313,6 +313,15 @@ class Topology:
             if any(member.name == instance for member in cluster.instances):
                 return cluster
         raise UnknownName("instance", instance, [i.name for c in self.clusters for i in c.instances])
+
+    def choose_instance(self, name: str | None) -> tuple[Cluster, Instance]:
+        """Return the named instance, or else the only instance, with its cluster; or raise ``InputError``."""
+        names = [instance.name for cluster in self.clusters for instance in cluster.instances]
+        if name is None and len(names) != 1:
+            raise InputError("there are several instances", hint=f"name one of them: {', '.join(names)}")
+        name = name or names[0]
+        cluster = self.cluster_with_instance(name)
+        return cluster, cluster.instance(name)
 
     @property
     def versions(self) -> tuple[int, ...]:

@@ -23,7 +23,7 @@ NAMES = {
 OF_COMMAND = {
     ("exec", "node"): "machine",
     ("ssh", "node"): "machine",
-    ("logs", "node"): "machine",
+    ("logs", "name"): "instance or machine",
     ("fault inject", "name"): "|".join(CATALOGUE),
     ("rollback", "name"): "|".join(STAGES),
     ("switchover", "to"): "node",

@@ -1,4 +1,4 @@
-"""Commands that get into machines: exec, ssh, logs, and what other programs need to get there."""
+"""Commands that get into machines: exec, ssh, and what other programs need to get there."""
 
 import os
 import subprocess
@@ -44,7 +44,7 @@ def execute(
         raise InputError("there is no command after --", hint=hint, code="command-missing")
     deployment = open_as_described(call_of(context))
     environment = {**ENVIRONMENT, "TERM": os.environ.get("TERM", "dumb")}
-    inside = run(deployment.machine(node).command(words))
+    inside = run(deployment.machine(node).interactive_command(words))
     raise typer.Exit(_status(subprocess.run(inside, env=environment, check=False).returncode))
 
 
@@ -75,26 +75,6 @@ def ssh(
     sys.stdout.flush()
     argv = ["ssh", "-F", str(config), node, *_words(command or [])]
     os.execvpe("ssh", argv, make_environment())  # noqa: S606 - becomes ssh
-
-
-def logs(
-    context: typer.Context,
-    node: Node,
-    console: Annotated[
-        bool, typer.Option("--console", help="Show the console instead of the journal (labs only).")
-    ] = False,
-    follow: Annotated[bool, typer.Option("--follow", "-f", help="Keep printing new lines.")] = False,
-) -> None:
-    """Show the systemd journal of a machine.
-
-    Example: [bold]tuchanka logs pg1 --follow[/]
-    """
-    if console:
-        typer.echo(open_lab(call_of(context)).machine(node).console_log(), nl=False)
-        return
-    machine = open_as_described(call_of(context)).machine(node)
-    command = run(machine.command(["journalctl", "--no-pager", *(["--follow"] if follow else [])]))
-    raise typer.Exit(_status(subprocess.run(command, env=ENVIRONMENT, check=False).returncode))
 
 
 def hosts(context: typer.Context) -> None:

@@ -19,7 +19,7 @@ from tuchanka.ui.default_file import LOCAL_FILE, VARIABLE, find_default_file, is
 READING = frozenset(
     {"status", "mon", "events", "explain", "alarms", "metrics", "replicas", "jobs", "serve", "logs", "uri", "hosts"}
     | {"plan", "check", "timing", "topology", "render", "diagram", "doctor", "snapshots", "ssh-config", "watchdog"}
-    | {"archive status", "move plan", "move status", "fault list"}
+    | {"archive status", "move plan", "move status", "fault list", "top"}
 )
 """The commands that change no deployment. Any other command counts as a change, also ``psql`` and ``exec``."""
 

@@ -23,7 +23,7 @@ Deploy and change
   plan, apply        show what my.toml would change, then change it
 Watch and connect
   status             show the roles, the problems and how to fix them
-  events             show what has happened, and why
+  events, top, logs  show what has happened, the sessions, or PostgreSQL's log
   uri shop           show the connection settings for applications
   psql shop          run psql on the primary
 Operate
@@ -41,7 +41,7 @@ Test failovers
 TASKS: Mapping[str, str] = {
     "Deploy and change": "init check plan apply topology timing render diagram watchdog acceptance forget",
     "Connect": "uri psql roles",
-    "Monitor": "status mon events explain alarms metrics notify replicas jobs serve",
+    "Monitor": "status mon top logs events explain alarms metrics notify replicas jobs serve",
     "Operate": "switchover standby unstandby maintenance reboot update cluster",
     "Back up and repair": "archive staging restore up fence detach",
     "Upgrade and move": "upgrade move",
@@ -50,7 +50,7 @@ TASKS: Mapping[str, str] = {
     "Test failovers": "demo test patience fault heartbeat report anomalies",
     "Manage labs": "doctor image create install setup snapshot snapshots rollback power-on shut-down power-off "
     "ssh ssh-config destroy",
-    "Machines and shell": "exec logs hosts completion",
+    "Machines and shell": "exec hosts completion",
 }
 """A heading of ``--help-all`` → its commands."""
 ENDING = (

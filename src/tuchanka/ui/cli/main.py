@@ -65,7 +65,9 @@ COMMANDS: Mapping[str, str] = {
     "faults": "fault",
     "machines": "up image create install setup snapshots snapshot rollback destroy power-on shut-down power-off",
     "connect": "uri psql",
-    "access": "exec ssh logs hosts ssh-config",
+    "access": "exec ssh hosts ssh-config",
+    "logs": "logs",
+    "top": "top",
     "completion": "completion",
 }
 """A module → its commands. A command is the module's function of that name, or its group ``NAME_app``."""

@@ -55,7 +55,7 @@ def _values(kind: str, before: Sequence[str]) -> dict[str, str]:
         return dict.fromkeys(kind.strip("|").split("|"), "")
     if kind in {"file", "text"}:
         return {}
-    return {name: what for kinds, name, what in _names(_topology(before)) if kind in kinds}
+    return {name: what for kinds, name, what in _names(_topology(before)) if not kinds.isdisjoint(kind.split(" or "))}
 
 
 def _topology(before: Sequence[str]) -> dict[str, Any]:
