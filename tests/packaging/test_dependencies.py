@@ -23,6 +23,7 @@ def number(text: str) -> tuple[int, ...]:
 def imported() -> set[str]:
     texts = [file.read_text(encoding="utf-8") for file in (ROOT / "src/tuchanka").rglob("*.py")]
     found = {module.partition(".")[0] for text in texts for module, _ in imports(text)}
+    found.add("pgactivity")  # top runs it with "python -m"
     return found - sys.stdlib_module_names - {"tuchanka"}
 
 
