@@ -49,8 +49,9 @@ CASES = (
 def describe_commands(command: Any, name: str = "tuchanka") -> Iterator[str]:
     """Yield a line for each command, and for each fact about its arguments and options."""
     required = [parameter.name for parameter in command.params if parameter.required]
-    yield f"{name}: needs {len(required)} parameters"
     arguments = [parameter for parameter in command.params if not parameter.opts[0].startswith("-")]
+    for count in range(len(required), max(len(required), len(arguments)) + 1):  # an argument may become optional
+        yield f"{name}: needs {count} parameters"
     for parameter in command.params:
         for word in [f"argument {arguments.index(parameter)}"] if parameter in arguments else parameter.opts:
             kind = "flag" if getattr(parameter, "is_flag", False) else f"{parameter.nargs} values"
