@@ -11,6 +11,7 @@ from tests.random.world import World
 
 pytestmark = [
     pytest.mark.slow,
+    pytest.mark.long,
     pytest.mark.skipif(os.geteuid() != 0, reason="real servers need root"),
 ]
 
@@ -44,7 +45,6 @@ def play(servers: Room, world: World, name: str, *drawn: int) -> str:
     return said
 
 
-@pytest.mark.long
 def test_a_restore_undoes_no_cutover_and_revives_no_move(servers: Room, world: World) -> None:
     play(servers, world, "move_start", 1, 1, 0, 0)
     play(servers, world, "move_cut", 1, 0, 0)
@@ -55,7 +55,6 @@ def test_a_restore_undoes_no_cutover_and_revives_no_move(servers: Room, world: W
     assert "depot has a table" in play(servers, world, "new_table", 1, 0, 0)
 
 
-@pytest.mark.long
 def test_a_backup_that_a_second_restore_has_given_up_is_not_begun_with(servers: Room, world: World) -> None:
     for _ in range(2):
         play(servers, world, "insert", 1, 0, 5)

@@ -15,10 +15,11 @@ NEW_STEPS = int(os.environ.get("NEW_STEPS", "60"))
 
 
 @pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="real servers need root")
 @pytest.mark.parametrize(
     ("seed", "steps"),
-    [(SEED, STEPS), pytest.param(NEW_SEED, NEW_STEPS, marks=pytest.mark.long)],
+    [(SEED, STEPS), (NEW_SEED, NEW_STEPS)],
     ids=["same", "new"],
 )
 def test_nothing_that_people_do_loses_anything(seed: int, steps: int) -> None:

@@ -170,6 +170,7 @@ def test_a_copy_keeps_to_itself(archived: Archived) -> None:
     archived.sql("drop subscription news; drop publication news")
 
 
+@pytest.mark.long
 def test_an_instance_goes_back_again_and_again(archived: Archived) -> None:
     steps = "select string_agg(what, ' ') from steps"
 

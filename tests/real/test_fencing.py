@@ -14,7 +14,7 @@ from tests.real.leftovers import pids, read
 from tuchanka.machines.providers import cgroups
 
 # It has a lab of its own; the tests that are marked `apart` take longer than the others without it.
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 EXAMPLE = Path(__file__).parents[2] / "tests/asynchronous/fencing.toml"
 TRIAL_S = 300.0
@@ -50,7 +50,6 @@ def trial(lab: RealLab, out: Path, fault: str) -> dict[str, Any]:
     return one
 
 
-@pytest.mark.long
 def test_every_device_is_asked_by_the_other_node_and_tells_the_truth(fenced: FencedLab) -> None:
     devices = fenced.state()["devices"]
     assert [(one["node"], one["nodes"]) for one in devices] == [(NODES[0], [NODES[1]]), (NODES[1], [NODES[0]])]
@@ -78,7 +77,6 @@ def test_a_cut_off_primary_is_switched_off_by_its_device(fenced: FencedLab, tmp_
     assert one["dual_primary_s"] == 0
 
 
-@pytest.mark.long
 def test_a_device_without_power_is_found_and_the_watchdog_does_its_work(fenced: FencedLab, tmp_path: Path) -> None:
     node = fenced.primary
     fenced.run("fault", "inject", "bmc-off", node)
@@ -106,7 +104,6 @@ def test_no_password_of_a_bmc_is_in_an_argument_or_can_be_read(fenced: FencedLab
         assert "Permission denied" in others
 
 
-@pytest.mark.long
 def test_the_bmcs_come_back_after_a_kill_and_go_with_the_lab(fenced: FencedLab) -> None:
     group = f"{fenced.paths.group}/bmcs"
     assert cgroups.processes(group)

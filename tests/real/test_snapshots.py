@@ -6,7 +6,7 @@ import pytest
 
 from tests.real.lab import MACHINES, RealLab
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 
 def rows(lab: RealLab) -> list[str]:
@@ -41,7 +41,6 @@ def test_a_snapshot_keeps_a_running_lab_and_a_rollback_goes_back_to_it(disturbed
     assert rows(disturbed) == ["before"]
 
 
-@pytest.mark.long
 def test_a_rollback_to_a_stage_leaves_its_nodes_off_until_the_next_up(disturbed: RealLab) -> None:
     add_row(disturbed, "before")
     disturbed.run("rollback", "setup", "--yes")

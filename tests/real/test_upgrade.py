@@ -11,7 +11,7 @@ from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, DATA, INSTANCE, NODES, UP_S, RealLab, new_lab, wait_for
 from tuchanka.topology.load import default_text
 
-pytestmark = [pytest.mark.lab, pytest.mark.apart]
+pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
 SHOP = """
 create table kept as select g, 'row ' || g as text from generate_series(1, 1000) g;
@@ -80,7 +80,6 @@ def beside(lab: RealLab, statement: str, *, database: str = "shop") -> str:
     return lab.execute(lab.primary, "runuser", "-u", "postgres", "--", *command)
 
 
-@pytest.mark.long
 def test_a_way_back_that_would_take_too_long_is_not_gone(old: RealLab) -> None:
     beside(old, "alter subscription tuchanka_move disable")
     refused = old.refuse("move", "back", INSTANCE, "--budget", "0.5", code="cutover-over-budget")

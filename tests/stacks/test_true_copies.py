@@ -287,7 +287,9 @@ def test_a_rewind_that_keeps_a_changed_page_is_never_started(failover: Failover,
     assert "pg_rewind has kept" in failover.journal.read_text()
 
 
-@pytest.mark.parametrize("is_read_late", [False, True], ids=["read first", "read last"])
+@pytest.mark.parametrize(
+    "is_read_late", [False, pytest.param(True, marks=pytest.mark.long)], ids=["read first", "read last"]
+)
 @pytest.mark.parametrize("is_lost", [False, True], ids=["intact WAL", "lost WAL"])
 def test_a_routine_rewind_is_checked_while_it_runs(
     failover: Failover, monkeypatch: pytest.MonkeyPatch, is_lost: bool, is_read_late: bool

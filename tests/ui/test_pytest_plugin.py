@@ -87,7 +87,9 @@ def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("has_remedy", [True, pytest.param(False, marks=pytest.mark.long)])
-@pytest.mark.parametrize("file", ["django_shop/settings.py", "fastapi_shop/shop.py"])
+@pytest.mark.parametrize(
+    "file", [pytest.param("django_shop/settings.py", marks=pytest.mark.long), "fastapi_shop/shop.py"]
+)
 def test_a_recipe_passes_only_with_its_remedy(
     project: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, file: str, has_remedy: bool
 ):

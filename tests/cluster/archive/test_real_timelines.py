@@ -332,6 +332,7 @@ def test_no_writer_archives_a_timeline_without_the_permit(copies: Copies, cause:
 
 
 @pytest.mark.parametrize("event", ["failover", "cold start", "damage"])
+@pytest.mark.long
 def test_only_a_segment_that_is_not_whole_in_pg_wal_is_downloaded(copies: Copies, event: str):
     slow, primary = copies.node.folder / "pgbackrest", copies.primary
     slow.write_text(f'#!/bin/sh\nsleep 1; exec {shutil.which("pgbackrest")} "$@"\n')

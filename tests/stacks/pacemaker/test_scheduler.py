@@ -32,6 +32,7 @@ def test_the_stand_in_agrees_with_the_hosts_pacemaker():
 
 @pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="the image needs root")
+@pytest.mark.long
 def test_the_stand_in_agrees_with_the_labs_pacemaker(tmp_path: Path):
     run_simulations(15)
     assert list_differences(enter_image(tmp_path)) == []

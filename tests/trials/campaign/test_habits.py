@@ -73,6 +73,7 @@ def test_every_habit_has_a_damage():
     assert {*DAMAGE, "backup"} == set(HABITS)
 
 
+@pytest.mark.long
 def test_each_invariant_holds_until_its_data_is_damaged(plain: PlainSite):
     async def play() -> None:
         runner = await plain.set_up(WITHOUT_ARCHIVE)
@@ -95,6 +96,7 @@ def test_each_invariant_holds_until_its_data_is_damaged(plain: PlainSite):
     asyncio.run(play())
 
 
+@pytest.mark.long
 def test_the_habits_follow_a_failover_and_leave_nothing(plain: PlainSite):
     primary, standby = plain.servers.values()
     before = primary.sql(INVENTORY, database="postgres")

@@ -22,7 +22,9 @@ from tuchanka.node.pair.local_server import LocalServer
 QUICK, SLOW = range(200), range(200, 4700)
 
 
-@pytest.mark.parametrize("seeds", [QUICK, pytest.param(SLOW, marks=pytest.mark.slow)], ids=["quick", "slow"])
+@pytest.mark.parametrize(
+    "seeds", [QUICK, pytest.param(SLOW, marks=[pytest.mark.slow, pytest.mark.long])], ids=["quick", "slow"]
+)
 def test_random_schedules_keep_the_invariants(seeds: range):
     for failure in search(seeds):
         pytest.fail(str(failure))

@@ -35,7 +35,9 @@ def test_the_simulation_finds_a_shortcut(
         Counter(run_schedules(range(3000)))
 
 
-@pytest.mark.parametrize("count", [200, pytest.param(None, marks=pytest.mark.slow)], ids=["a sample", "all"])
+@pytest.mark.parametrize(
+    "count", [200, pytest.param(None, marks=[pytest.mark.slow, pytest.mark.long])], ids=["a sample", "all"]
+)
 def test_a_copy_serves_in_time_after_a_blackout_in_any_boot_order(count: int | None):
     histories = list_histories()
     for violation in list_violations(Random(0).sample(histories, count or len(histories))):
