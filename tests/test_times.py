@@ -80,4 +80,5 @@ def test_a_recovery_says_how_it_has_read_its_time(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(call.frontend, "inform", said.append)
     monkeypatch.setattr("time.time", lambda: NOW)
     assert read_recovery_time(call, "yesterday 14:00", "Europe/Berlin") == datetime(2026, 11, 27, 13, tzinfo=UTC)
+    assert read_recovery_time(call, "2026-11-27 14:00", "Europe/Berlin") == datetime(2026, 11, 27, 13, tzinfo=UTC)
     assert said == ["'yesterday 14:00' is Fri 2026-11-27 14:00:00 CET, 10 h 30 min ago"]
