@@ -97,7 +97,8 @@ class Day:
         if lost := self.ledger.check({*map(int, rows.split())}, followers):
             self.tell(f"the commits {lost} are lost, as announced")
             self.counts["announced losses"] += 1
-        for name in sorted({*self.site.copies}.intersection(followers)):
+        switched_off = {*NODES} - {*self.site.list_running()}  # a primary lists such a node until its timeout
+        for name in sorted({*self.site.copies}.intersection(followers) - switched_off):
             if method := self.comparisons.take_rebuild(name):
                 rebuild = f"{method} after WAL damage" if name in self.damaged else method
                 self.tell(f"{name} follows: {rebuild}")
