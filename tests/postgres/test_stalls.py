@@ -161,6 +161,11 @@ def test_scarce_connections_name_their_role_and_the_advice_spares_transactions(s
     working.execute("commit")
 
 
+def test_an_open_transaction_outlives_its_role():
+    (finding,) = judge_stalls({"idle": {"database": "shop", "pid": 7, "seconds": 700, "began": 1}})
+    assert finding.says.startswith("has a transaction of a dropped role in shop")
+
+
 @pytest.mark.parametrize(("write_s", "advice"), [(29.9, "check the link to pg2"), (14, "check the disk of pg2")])
 def test_slow_commits_blame_the_part_that_takes_the_time(write_s: float, advice: str):
     (finding,) = judge_stalls({"commits": {"standby": "pg2", "seconds": 30, "write_s": write_s}})

@@ -81,8 +81,8 @@ def judge_stalls(stalls: Mapping[str, Mapping[str, Any]]) -> Iterator[Finding]:
         yield _report_lock(lock)
     if idle := stalls.get("idle"):
         says = (
-            f"has a transaction of {idle['role']} in {idle['database']}, pid {idle['pid']}, that has been idle for "
-            f"{format_duration(idle['seconds'])}; it holds its locks, and holds back VACUUM"
+            f"has a transaction of {idle.get('role', 'a dropped role')} in {idle['database']}, pid {idle['pid']}, "
+            f"that has been idle for {format_duration(idle['seconds'])}; it holds its locks, and holds back VACUUM"
         )
         yield Finding("open-transaction", says, _advise_termination(idle))
     if prepared := stalls.get("prepared"):
