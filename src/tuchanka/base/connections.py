@@ -25,6 +25,15 @@ RESET_TIMEOUTS = (
     "then set_config(name, null, false) is null end;"
 )
 """Undoes that for a query about the server's own settings."""
+UNLOGGED_WAITS = {"log_min_duration_statement": "-1", "log_lock_waits": "off"}
+"""For the superuser's sessions, whose slow probes would fill the log."""
+RESET_LOGGING = " ".join(f"reset {name};" for name in UNLOGGED_WAITS)
+HIDE_PASSWORDS = """\
+set log_statement = none; set log_min_error_statement = panic; set log_transaction_sample_rate = 0;
+set log_min_duration_statement = -1; set log_min_duration_sample = -1;
+set pg_stat_statements.track = 'none'; set pgaudit.log = 'none';
+"""
+"""Keeps a superuser's further statements out of the log and the statistics. Even a verifier allows guessing."""
 
 FOR_TRANSACTION = f"SET LOCAL search_path = {SEARCH_PATH}; "
 """Precedes a statement in the same message, where a pooler may be in between, or the account is the user's.

@@ -8,6 +8,7 @@ afterwards. So nothing that could read the primary's files stays behind.
 import contextlib
 import secrets
 
+from tuchanka.base.connections import HIDE_PASSWORDS
 from tuchanka.base.errors import TuchankaError
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
@@ -50,7 +51,7 @@ def make_sql(node: str, password: str) -> str:
     grants = render_grants(f'"{role(node)}"')
     return (
         drop_sql(node)
-        + f"create role \"{role(node)}\" login password '{password}';\n"
+        + f"{HIDE_PASSWORDS}create role \"{role(node)}\" login password '{password}';\n"
         + f"do $do$ begin execute format('alter role %I valid until %L', '{role(node)}', "
         + f"now() + interval '{LOGIN_S:.0f} seconds'); end $do$;\n{grants}"
     )

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from tuchanka.base.connections import RESET_TIMEOUTS
+from tuchanka.base.connections import RESET_LOGGING, RESET_TIMEOUTS
 from tuchanka.base.directories import belongs_to_postgres, parent_of
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.instance_paths import PG_SOCKETS
@@ -29,6 +29,7 @@ MARK = "tuchanka"
 """The comment on the cluster's roles, and at the end of the lines in pg_hba.conf, that ``apply`` adds."""
 OF_SERVER = f"""\
 {RESET_TIMEOUTS}
+{RESET_LOGGING}
 reset default_transaction_isolation;
 select json_build_object(
  'in_recovery', pg_is_in_recovery(),

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 
+from tuchanka.base.connections import HIDE_PASSWORDS
 from tuchanka.base.instance_paths import HEARTBEAT
 from tuchanka.base.quoting import identifier
 from tuchanka.services.base import Service, Sql
@@ -53,4 +54,4 @@ class Heartbeat(Service):
             f"create role {name} with login password '{secrets[PASSWORD]}';\ncreate database {name} owner {name};\n"
         )
         table = (CREATE_TABLE, *grants(name))
-        return Sql("postgres", role), Sql(name, "".join(f"{statement};\n" for statement in table))
+        return Sql("postgres", HIDE_PASSWORDS + role), Sql(name, "".join(f"{statement};\n" for statement in table))

@@ -172,7 +172,7 @@ def test_no_text_ends_what_it_stands_in():
     """Not even one that looks like the end of a function's body."""
     script = carry_out([("comment", "comment on role a is '$$; drop role b; $$ \\'")])
     assert script.count("$$") == 4
-    assert json.loads('"' + "$$" + '"') in script.splitlines()[2]
+    assert "$$" in next(line for line in script.splitlines() if line.startswith("set tuchanka.steps"))
 
 
 def test_a_step_that_failed_is_told():

@@ -7,7 +7,7 @@ a ``restore``, which takes a base backup for a killed primary of the agent pgsql
 import shlex
 from functools import partial
 
-from tuchanka.base.connections import FOR_TRANSACTION
+from tuchanka.base.connections import FOR_TRANSACTION, HIDE_PASSWORDS
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.model import Deployment
@@ -23,7 +23,7 @@ select rolname from pg_roles
 union select datname from pg_database where datname = '{DATABASE}' and pg_get_userbyid(datdba) <> '{USER}';
 """  # noqa: S608 - of constants
 CREATE = f"""
-begin;
+{HIDE_PASSWORDS}begin;
 select 'create role {USER}' where to_regrole('{USER}') is null \\gexec
 comment on role {USER} is '{MARK}';
 alter role {USER} with login password '{{password}}';

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from tuchanka.base.connections import CONFIGURED_PATH
+from tuchanka.base.connections import CONFIGURED_PATH, HIDE_PASSWORDS
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.base.quoting import identifier, literal
 from tuchanka.base.runner import Runner
@@ -32,12 +32,7 @@ SESSION = (
     "set client_min_messages = error; set log_transaction_sample_rate = 0;\n"
 )
 """A statement that waits for a lock makes the application's queries wait behind it."""
-UNLOGGED = (
-    "set local log_statement = none; set local log_min_error_statement = panic;\n"
-    "set local log_min_duration_statement = -1; set local log_min_duration_sample = -1;\n"
-    "set local pg_stat_statements.track = 'none'; set local pgaudit.log = 'none';\n"
-)
-"""Keeps a verifier out of the server's log and statistics, since it allows guessing the password."""
+UNLOGGED = HIDE_PASSWORDS.replace("set ", "set local ")
 SQLSTATE = re.compile(r"ERROR: +([0-9A-Z]{5}): ([^\n]*)")
 PASSING = frozenset({"25006", "3F000", "40P01", "42P01", "55006", "55P03", "57014", "57P01", "XX000"})
 """Errors of a demoted primary, of a lock, and of objects that the application drops or changes at the same time."""

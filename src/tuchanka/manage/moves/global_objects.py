@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from tuchanka.base.connections import HIDE_PASSWORDS
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.instance_paths import REPLICATOR, ROLE_PREFIX
 from tuchanka.base.quoting import identifier, literal
@@ -23,11 +24,7 @@ from tuchanka.services.heartbeat import USER
 FOLLOWS = "tuchanka.follows"
 """A setting of every database that follows another; it goes in the same transaction that opens the database."""
 
-# Neither a log nor statistics may show the passwords.
-UNSEEN = (
-    "set timezone = 'UTC'; set log_statement = none; set log_min_duration_statement = -1;\n"
-    "set log_min_error_statement = panic; set pg_stat_statements.track = 'none';\n"
-)
+UNSEEN = f"set timezone = 'UTC';\n{HIDE_PASSWORDS}"
 LABELS = """(select coalesce(json_object_agg(provider, label), '{{}}') from pg_shseclabel
    where classoid = '{0}'::regclass and objoid = o.oid)"""
 READ = f"""{UNSEEN}

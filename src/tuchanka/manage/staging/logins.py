@@ -5,6 +5,7 @@ import secrets
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
+from tuchanka.base.connections import HIDE_PASSWORDS
 from tuchanka.base.quoting import literal
 from tuchanka.base.runner import Runner
 from tuchanka.node.postgres.long_work import psql_long
@@ -64,4 +65,4 @@ async def replace_passwords(host: Runner, port: int, passwords: Mapping[str, str
         ALTER_ROLE.format(literal(verifier(password, secrets.token_bytes(16))), literal(role))
         for role, password in passwords.items()
     )
-    await psql_long(host, port, f"{WRITING}{OF_CLUSTER}{statements}", what="the change of passwords")
+    await psql_long(host, port, f"{WRITING}{OF_CLUSTER}{HIDE_PASSWORDS}{statements}", what="the change of passwords")

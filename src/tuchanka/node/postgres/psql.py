@@ -2,7 +2,7 @@
 
 import shlex
 
-from tuchanka.base.connections import LIFT_TIMEOUTS, ON_STANDBY, format_dbname, format_statements
+from tuchanka.base.connections import LIFT_TIMEOUTS, ON_STANDBY, UNLOGGED_WAITS, format_dbname, format_statements
 from tuchanka.base.instance_paths import PG_SOCKETS, InstancePaths
 from tuchanka.base.runner import Completed, Runner
 
@@ -12,7 +12,8 @@ ANSWER_S = 60.0
 NOT_CONNECTED = 2
 """Status of psql when it had no connection."""
 # A limit for the clients' statements isn't meant for what looks after the server, which has deadlines of its own.
-OPENING = format_statements(statement_timeout="0", client_encoding="'UTF8'", **ON_STANDBY) + f"; {LIFT_TIMEOUTS}"
+SETTINGS = {"statement_timeout": "0", "client_encoding": "'UTF8'", **ON_STANDBY, **UNLOGGED_WAITS}
+OPENING = f"{format_statements(**SETTINGS)}; {LIFT_TIMEOUTS}"
 
 
 def as_account(user: str) -> str:

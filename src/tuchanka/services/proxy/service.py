@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping
 from importlib import resources
 from typing import Literal
 
+from tuchanka.base.connections import HIDE_PASSWORDS
 from tuchanka.base.files import File
 from tuchanka.base.quoting import with_variables
 from tuchanka.node.proxy.names import CHECK_ROLE, CONTROL, LOOKUP_ROLE, POOLER_ADDRESS, ProxyNames
@@ -68,7 +69,7 @@ def _render_role(role: str, password: str) -> str:
 
 def render_lookup(instance: Instance, secrets: Mapping[str, str]) -> str:
     """Return the repeatable SQL for the proxies' roles and PgBouncer's function in the database postgres."""
-    sql = _render_role(CHECK_ROLE, _derive_check_password(secrets)) if instance.proxy else ""
+    sql = HIDE_PASSWORDS + _render_role(CHECK_ROLE, _derive_check_password(secrets)) if instance.proxy else ""
     if is_pooled(instance):
         sql += _render_role(LOOKUP_ROLE, secrets[SECRET]) + fill(PACKAGE, "lookup.sql.j2", role=LOOKUP_ROLE)
     return sql

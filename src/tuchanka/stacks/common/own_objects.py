@@ -2,6 +2,7 @@
 
 import re
 
+from tuchanka.base.connections import HIDE_PASSWORDS
 from tuchanka.base.errors import CommandFailed
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.single_server import handover_of
@@ -14,8 +15,7 @@ from tuchanka.stacks.common.instance import replicator_sql, set_passwords
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster
 
-UNLOGGED = "set log_statement = none;\nset log_min_duration_statement = -1;\nset log_min_error_statement = panic;\n"
-OWN_SESSION = f"{UNLOGGED}set synchronous_commit = local;\n"
+OWN_SESSION = f"{HIDE_PASSWORDS}set synchronous_commit = local;\n"
 """Precedes our statements: the server's own settings may log them with their passwords, or wait for a standby."""
 TOLERANT = "set client_min_messages = error;\n\\set ON_ERROR_STOP off\n"
 ERROR = re.compile(r"^psql:\S+ \S+: +([0-9A-Z]{5}): (.*)", re.MULTILINE)

@@ -9,7 +9,7 @@ from ipaddress import IPv4Address, IPv4Interface
 from posixpath import join, normpath
 from typing import Any, Literal
 
-from tuchanka.base.connections import format_conninfo
+from tuchanka.base.connections import RESET_LOGGING, format_conninfo
 from tuchanka.base.errors import DeploymentError, Problem
 from tuchanka.base.sections import knock, limited
 from tuchanka.node.postgres.psql import as_account, skip_to_json
@@ -22,6 +22,7 @@ SECTIONS = {"name": "uname -n", "user": "id -un", "addresses": "ip -4 -oneline a
 """Section → the shell command that shows it, on any server."""
 # Through a socket the settings of TCP show as 0.
 SQL = f"""
+{RESET_LOGGING}
 select json_build_object(
  'primary', not pg_is_in_recovery(),
  'standbys', array(select application_name from pg_stat_replication),

@@ -9,7 +9,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from tuchanka.base.connections import RESET_TIMEOUTS
+from tuchanka.base.connections import RESET_LOGGING, RESET_TIMEOUTS
 from tuchanka.postgres.effective import boolean
 from tuchanka.postgres.known import amount
 
@@ -24,6 +24,7 @@ AT_LEAST = frozenset(
 QUERY = f"""
 begin;
 {RESET_TIMEOUTS}
+{RESET_LOGGING}
 reset statement_timeout;
 reset default_transaction_isolation;
 select json_build_object(
