@@ -9,7 +9,12 @@ import pytest
 from tests.conftest import ROOT
 from tuchanka.base.errors import TopologyError
 from tuchanka.cluster.contract.stack import machine_files
-from tuchanka.cluster.deployment.disk_sizes import parse_hardware, record_sizes, with_recorded_sizes
+from tuchanka.cluster.deployment.disk_sizes import (
+    parse_hardware,
+    record_sizes,
+    size_lab_instances,
+    with_recorded_sizes,
+)
 from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.planning.wanted import parse_settings
 from tuchanka.manage.apply.words import describe_plan
@@ -76,6 +81,32 @@ def test_only_a_new_instance_gets_english_messages_and_other_languages_get_the_s
     )
 
 
+def test_random_pages_are_cheap_only_if_every_node_has_its_data_on_solid_state_disks() -> None:
+    flash = parse_hardware("9000 8000\n\n0 500 xfs /dev/nvme0n1 /srv\n1 400 xfs /dev/sda /wal\n", ["shop"])
+    assert derive(flash, flash).settings["random_page_cost"] == "1.1"
+    assert "random_page_cost" not in derive(flash, LARGE).settings
+    assert "random_page_cost" not in derive(flash, is_new=False).settings
+
+
+@pytest.mark.parametrize(
+    ("keys", "libraries"),
+    [
+        ("", "pg_stat_statements"),
+        ('extensions = ["pg_cron"]\n', "pg_cron,pg_stat_statements"),
+        ('settings.shared_preload_libraries = "timescaledb"\n', "timescaledb"),
+    ],
+)
+def test_only_a_new_instance_gets_the_settings_for_a_diagnosis(keys: str, libraries: str) -> None:
+    topology = parse(f'{SERVERS}settings.log_min_duration_statement = "5s"\n{keys}', "servers.toml")
+    new, (sizing,) = size_lab_instances(topology, ())
+    assert (rendered(new)["shared_preload_libraries"], rendered(new)["log_min_duration_statement"]) == (
+        libraries,
+        "5s",
+    )
+    assert '    track_io_timing = "on"' in describe_plan(Plan(sizings=(sizing,)), new)
+    assert "track_io_timing" not in rendered(size_lab_instances(topology, ["shop"])[0])
+
+
 def test_the_topology_wins() -> None:
     own = parse(f'{SERVERS}settings.shared_buffers = "1GB"\n', "servers.toml")
     assert "shared_buffers" not in derive(LARGE, topology=own).settings
@@ -113,7 +144,7 @@ def test_the_record_keeps_the_settings(tmp_path: Path) -> None:
 
 def test_a_container_has_its_limit_and_the_datasets_of_a_pool_are_one_disk() -> None:
     hardware = parse_hardware(
-        "9000 8000\n2000\n500 zfs tank/data /srv/my data\n400 zfs tank/wal /srv/wal\n", ["shop"]
+        "9000 8000\n2000\n1 500 zfs tank/data /srv/my data\n1 400 zfs tank/wal /srv/wal\n", ["shop"]
     )
     assert (hardware.memory, hardware.disks) == (2000, {"shop": (Disk("tank", 500), Disk("tank", 400))})
 

@@ -230,7 +230,7 @@ def test_logs_show_the_journal_and_the_console(lab: RealLab) -> None:
 def test_logs_and_top_find_the_primary(lab: RealLab) -> None:
     lab.run("psql", INSTANCE, "--", "-c", "select 1 / 0 as quotient", status=1)
     found = lab.run("logs", INSTANCE, "--since", "5 minutes ago", "--level", "error", "--grep", "QUOTIENT").stdout
-    assert [line.split()[3] for line in found.splitlines()] == ["ERROR:", "STATEMENT:"]
+    assert [line.split()[4] for line in found.splitlines()] == ["ERROR:", "STATEMENT:"]
     assert json.loads(lab.run("top", INSTANCE, "--json").stdout)["node"] == lab.primary
 
 

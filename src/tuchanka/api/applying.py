@@ -278,8 +278,8 @@ class _Change:
                 record_family(deployment.path, topology)
                 record_applied(deployment.path, factors_of(topology))
             record_begun(deployment.path, self.text, topology)
-            record_sizes(deployment.path, topology)
             record_inheritance(deployment.path, plan.inheritance)
+        record_sizes(deployment.path, topology)
         with frontend.show_progress() as progress, ACCEPTED.set(frozenset(losses)):
             repeated = options.format_repeated()
             return survey, work, run(apply_topology(deployment, topology, self.text, plan, work, repeated, progress))

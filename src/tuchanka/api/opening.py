@@ -23,6 +23,7 @@ from tuchanka.base.errors import (
 from tuchanka.base.waiting import at_pace
 from tuchanka.cluster.contract.blueprint import profile_timeouts, require_usable, watchdog_s
 from tuchanka.cluster.deployment.causes import log_causes
+from tuchanka.cluster.deployment.disk_sizes import record_sizes, size_lab_instances
 from tuchanka.cluster.deployment.family import with_recorded_family
 from tuchanka.cluster.deployment.folder import TOPOLOGY, StateFolder, labs_root
 from tuchanka.cluster.deployment.hold import Hold
@@ -342,6 +343,8 @@ def open_lab(call: Call, *, create: bool = False) -> Lab:
     registry.refuse_impossible(topology)
     if create:
         folder.create(text, topology.provider, call.topology_folder, {topology.profile: profile_timeouts(topology)})
+        if not folder.read_stages():
+            record_sizes(folder.path, size_lab_instances(topology, ())[0])
     if differing := differences(load_applied(folder), topology):
         what = f"the lab was built from another topology: {in_short(differing)}"
         hint = "run 'tuchanka plan' to see the differences and 'tuchanka apply' to apply them, or omit --topology"

@@ -227,6 +227,7 @@ sub read_server {
     # These options override what a database's owner has set. The caller's options have the search path.
     my $options = $ENV{PGOPTIONS} // die "PGOPTIONS is not set\n";
     local $ENV{PGOPTIONS} = join ' ', $options, map { "-c $_" } "statement_timeout=${ANSWER_S}s",
+        qw(pg_stat_statements.track=none log_min_duration_statement=-1),
         qw(jit=off client_min_messages=error log_min_messages=fatal standard_conforming_strings=on quote_all_identifiers=off);
     local $ENV{PGCLIENTENCODING} = 'SQL_ASCII';
     my ($rows, $said) = finish_query(start_query('postgres', $OF_SERVER), 3);

@@ -19,16 +19,18 @@ UNSIZED |= {"max_wal_size": "1GB"}
 """What a lab's instances have by default, and those that were deployed before these settings were derived."""
 MOST_WAL = 4 * GB
 """``max_wal_size`` bounds the WAL that a crash replays, and what pg_rewind copies."""
+SOLID_STATE_PAGE_COST = "1.1"
 WORTH_SUGGESTING = 2
 """The factor by which a value has to differ."""
 
 
 @dataclass(frozen=True, slots=True)
 class Disk:
-    """A file system: an identifier that is unique on its node, and its size in bytes."""
+    """A file system: an identifier that is unique on its node, its size in bytes, and whether it is on SSDs."""
 
     identifier: str
     size: int
+    is_solid_state: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +79,9 @@ def size_instance(topology: Topology, instance: Instance, nodes: Sequence[Hardwa
             settings["lc_messages"] = "C"
         if instance.postgresql >= 15 and not instance.inherited:
             settings |= _choose_wal_settings(instance.settings)
+        is_solid_state = all(node.disks[instance.name][0].is_solid_state for node in nodes)
+        if is_solid_state and not (instance.inherited or "random_page_cost" in instance.settings):
+            settings["random_page_cost"] = SOLID_STATE_PAGE_COST
         return Sizing(instance.name, basis, settings, is_applied=True, current={})
     current = UNSIZED | sized_settings(topology, instance)
     settings = {name: value for name, value in settings.items() if _differs_much(value, current[name])}
@@ -106,12 +111,13 @@ def sized_settings(topology: Topology, instance: Instance) -> dict[str, str]:
     """Return the instance's defaults for the settings that depend on memory and disk size, such as shared_buffers.
 
     They are derived from a lab's limits if the topology asks for that. Otherwise they are fixed or recorded values.
+    The record also has the settings for a diagnosis.
     """
+    recorded = topology.derived_settings.get(instance.name, {})
     if topology.limits.derive_settings:
         nodes = [_describe_lab_node(topology, node) for node in instance.nodes]
-        return {**size_instance(topology, replace(instance, settings={}), nodes, is_new=True).settings}
+        return {**size_instance(topology, replace(instance, settings={}), nodes, is_new=True).settings, **recorded}
     half = {SLOT_BOUND: f"{topology.limits.data_disk_bytes // (2 * MB)}MB"}
-    recorded = topology.derived_settings.get(instance.name, {})
     settings = {"shared_buffers": UNSIZED["shared_buffers"], **half, **recorded}
     return settings if topology.measures_disks else settings | half
 

@@ -40,7 +40,8 @@ select json_build_object('rows', coalesce(json_agg(costly), '[]')) from (
       round(mean_exec_time::numeric, 3) as mean_ms, rows, query
     from {{}}.pg_stat_statements left join pg_roles on pg_roles.oid = userid
       join pg_database on pg_database.oid = dbid
-    where (datname, rolname) is distinct from (current_database(), current_user)
+    where (datname = current_database()
+      and (rolname = current_user or rolreplication or rolname ~ '^(tuchanka_|pgbouncer_lookup$)')) is not true
     order by total_exec_time desc limit {MOST_ROWS}) costly;
 """  # noqa: S608
 TABLES = f"""
@@ -68,7 +69,7 @@ class Workload:
 
 
 async def read_workload(machine: Runner, instance: Instance) -> Workload:
-    """Ask an instance's server. Statements of the superuser in ``postgres`` are left out, as the cluster's own."""
+    """Ask an instance's server. The statements of the cluster's own roles in ``postgres`` are left out."""
     paths, unread = instance.paths, dict[str, str]()
 
     async def ask(query: str, database: str = "postgres") -> Any:

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from tuchanka.base.connections import format_statements
 from tuchanka.base.quoting import identifier, literal
 from tuchanka.services.base import Service, Sql, unless_there
-from tuchanka.topology.inheritance import list_preloaded
+from tuchanka.topology.inheritance import PRELOADED, list_preloaded, split_list
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.services import Job
 from tuchanka.topology.types import Cluster, Topology
@@ -26,6 +26,11 @@ set search_path = :"default_schema";
 {{}}{format_statements()};
 """
 """An extension is created in the first schema of the search path, which must not be the catalog."""
+CREATE_STATEMENTS_VIEW = IN_DEFAULT_SCHEMA.format(
+    "select 'create extension if not exists pg_stat_statements' from pg_catalog.pg_settings\n"
+    "  where name = 'pg_stat_statements.max' \\gexec\n"
+)
+"""For the database postgres of a new server, which may have that library by ``postgres.diagnosis``."""
 
 
 class Extensions(Service):
@@ -46,8 +51,9 @@ class Extensions(Service):
             "cron.use_background_workers": "on",
             "cron.timezone": topology.timezone,
         }
+        derived = split_list(topology.derived_settings.get(instance.name, {}).get(PRELOADED, ""))
         return {
-            "shared_preload_libraries": ",".join(list_preloaded(instance)),
+            PRELOADED: ",".join(dict.fromkeys((*list_preloaded(instance), *derived))),
             **(cron if CRON in instance.extensions else {}),
         }
 

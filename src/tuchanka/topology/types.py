@@ -169,7 +169,7 @@ class Topology:
 
     ``source`` is the file name shown in findings. ``overrides`` maps a timeout to a value. ``profile_was`` has the
     profile's timeouts as they were when an existing lab was made: another version may have others.
-    ``derived_settings``: instance → the settings that followed from its servers' memory and disks at its creation.
+    ``derived_settings``: instance → the settings that it got at its creation, by its servers' memory and disks.
     ``measures_disks``: the limit of the replication slots is one of them, since ``machine.data_disk`` is absent.
     """
 

@@ -22,11 +22,12 @@ SERVER = "[62-1] 2027-01-31 03:12:00.796 UTC [1743] "
 KILLED = "LOG:  server process (PID 23) was terminated by signal 9: Killed"
 
 
-def write_entry(program: str, message: object, uid: str = "0", pid: int = 1) -> str:
+def write_entry(program: str, message: object, uid: str = "0", pid: int = 1, priority: int = 6) -> str:
     return json.dumps(
         {
             "SYSLOG_IDENTIFIER": program,
             "MESSAGE": message,
+            "PRIORITY": str(priority),
             "_UID": uid,
             "_PID": str(pid),
             "__REALTIME_TIMESTAMP": "5000",
@@ -169,6 +170,20 @@ def test_one_line_is_an_event_and_a_step():
 def test_a_failed_start_quotes_the_process_that_has_failed(lines: list, reasons: list):
     events = read_events(*(write_entry("postgres-shop", SERVER + line, pid=pid) for pid, line in lines))
     assert [event.text.partition(": ")[2] for event in events] == reasons
+
+
+@pytest.mark.parametrize(
+    ("line", "priority", "kinds"),
+    [
+        ('user=app,db=shop PANIC:  could not write to file "x": No space left on device', 2, ["disk-full"]),
+        ("user=a,db=b PANIC:  forged,db=shop FATAL:  password authentication failed", 3, []),
+        ("user=a,db=b LOG:  received fast shutdown request", 6, []),
+    ],
+)
+def test_the_user_name_of_a_failed_login_makes_no_event(line: str, priority: int, kinds: list):
+    assert [
+        event.kind for event in read_events(write_entry("postgres-shop", SERVER + line, priority=priority))
+    ] == kinds
 
 
 def test_the_monitor_adds_only_what_no_program_has_recorded(tmp_path: Path):

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Prints lines with sizes in bytes: the total and the available memory; the limit of memory, if any; and the file system
-# of each argument.
+# of each argument, after 0 if its device does not rotate, and otherwise 1.
 set -eu
 
 awk '/^Mem(Total|Available):/ { printf "%.0f\n", $2 * 1024 }' /proc/meminfo | xargs
@@ -13,5 +13,7 @@ for path; do
     # For a directory that is yet to be made, the nearest directory above it counts.
     at=$(readlink -m "$path")
     until [ -e "$at/" ]; do at=${at%/*}; done
-    df --block-size=1 --output=size,fstype,source,target "$at/" | tail -n 1
+    device=$(df --output=source "$at/" | tail -n 1)
+    rotates=$(lsblk --noheadings --nodeps --raw --output ROTA "$device" 2> /dev/null) || rotates=1
+    echo "${rotates:-1} $(df --block-size=1 --output=size,fstype,source,target "$at/" | tail -n 1)"
 done

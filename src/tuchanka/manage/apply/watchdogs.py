@@ -6,7 +6,7 @@ from tuchanka.base.errors import DeploymentError, Problem
 from tuchanka.base.waiting import apart, both
 from tuchanka.cluster.contract.operate import Absence
 from tuchanka.cluster.contract.stack import stack_of
-from tuchanka.cluster.deployment.disk_sizes import size_instances
+from tuchanka.cluster.deployment.disk_sizes import size_instances, size_lab_instances
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.servers import Servers
@@ -100,7 +100,9 @@ async def _plan_clusters(
     watchdogs are about to be measured, so an earlier failed measurement is no obstacle.
     """
     if isinstance(deployment, Lab):
-        plan = await plan_deployment(deployment, topology)
+        existing = [instance.name for cluster in deployment.topology.clusters for instance in cluster.instances]
+        topology, sizings = size_lab_instances(topology, existing)
+        plan = replace(await plan_deployment(deployment, topology), sizings=sizings)
         return Survey(topology, await outside_replicas.add_obstacles(deployment, topology, plan, take_over=take_over))
     topology, releases = await identify_systems(deployment.at(topology))
     sources = await read_sources(deployment.at(topology), changes.list_existing_instances(deployment))

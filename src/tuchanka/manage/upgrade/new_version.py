@@ -26,7 +26,8 @@ from tuchanka.postgres.logical_slots import WITHOUT_SYNC
 from tuchanka.postgres.readiness import COPY_SLOT
 from tuchanka.postgres.tls import format_required_tls
 from tuchanka.services.archive.service import SERVER
-from tuchanka.services.extensions import created
+from tuchanka.services.base import Sql
+from tuchanka.services.extensions import CREATE_STATEMENTS_VIEW, created
 from tuchanka.services.proxy.service import render_lookup
 from tuchanka.stacks.common.instance import initdb, replicator_sql
 from tuchanka.topology.instance import SYNC_SINCE, Instance
@@ -139,7 +140,7 @@ async def make_servers(deployment: Deployment, new: Instance, primary: str) -> N
         replicator_sql(secrets.replication, new.paths.replicator) + render_lookup(new, secrets.services),
     )
     # Its jobs come with the databases.
-    for extension in created(new):
+    for extension in (*created(new), Sql("postgres", CREATE_STATEMENTS_VIEW)):
         await psql(machine, new.port, extension.statements, database=extension.database)
     await make_standbys(deployment, new, primary)
 

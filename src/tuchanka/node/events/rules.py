@@ -12,6 +12,9 @@ from tuchanka.node.postgres.complaints import STORAGE_ERRORS, last_complaint
 
 LONGEST_TEXT, FIRST_PERSON_UID, MOST_COMPLAINTS = 600, 1000, 200
 COLOURS = re.compile(r"\x1b\[[0-9;]*m")
+OF_SESSION = re.compile(r"\[\d+(?:-1)?\] (?:(?!:  ).)*? user=")
+AFTER_LOGIN = ("2", "4")
+"""The priorities of PANIC and ERROR. A session's other lines may have any text as the user name of a failed login."""
 FACTS = {"time": 0.0, "instance": "", **NodeEvent._field_defaults}
 STEP, COMPLAINT = "step", "complaint"
 """A complaint is no event; it is quoted if its process turns out to have ended a start."""
@@ -146,7 +149,8 @@ def join_messages(rules: Iterable[EventRule]) -> str:
 
 def make_journal_command(rules: Sequence[EventRule], since: float) -> list[str]:
     """Return the command that prints the journal's entries which may be events."""
-    options = ["--output=json", "--output-fields=MESSAGE,SYSLOG_IDENTIFIER,_UID,_PID", f"--since=@{int(since)}"]
+    fields = "MESSAGE,PRIORITY,SYSLOG_IDENTIFIER,_UID,_PID"
+    options = ["--output=json", f"--output-fields={fields}", f"--since=@{int(since)}"]
     return ["journalctl", "--quiet", "--all", *options, f"--grep={join_messages(rules)}"]
 
 
@@ -166,6 +170,8 @@ class EventFinder:
         if isinstance(message, list):  # text that is not UTF-8
             message = bytes(byte for byte in message if isinstance(byte, int)).decode(errors="replace")
         message, time = COLOURS.sub("", str(message)), int(entry["__REALTIME_TIMESTAMP"]) / 1e6
+        if OF_SESSION.match(message) and entry.get("PRIORITY") not in AFTER_LOGIN:
+            return
         step = NodeEvent(time, self._node, STEP, self._node, "", _clean_text(message), program=program)
         matches = [
             (rule, source.groupdict("") | hit.groupdict(""))
