@@ -1,6 +1,7 @@
 """What stops an application, from real causes on a real server: as findings, and as ``top`` shows it."""
 
 import asyncio
+import json
 import os
 import re
 import time
@@ -21,6 +22,7 @@ from tuchanka.cluster.primary_socket import serve_primary
 from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.postgres.stalls import Limits, judge_stalls, render_query
 from tuchanka.postgres.workload import read_workload
+from tuchanka.stacks.common.hazards import read_hazards
 from tuchanka.topology.found import FoundInstance
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.load import load
@@ -166,9 +168,17 @@ def test_an_open_transaction_outlives_its_role():
     assert finding.says.startswith("has a transaction of a dropped role in shop")
 
 
-@pytest.mark.parametrize(("write_s", "advice"), [(29.9, "check the link to pg2"), (14, "check the disk of pg2")])
-def test_slow_commits_blame_the_part_that_takes_the_time(write_s: float, advice: str):
-    (finding,) = judge_stalls({"commits": {"standby": "pg2", "seconds": 30, "write_s": write_s}})
+@pytest.mark.parametrize(
+    ("samples", "advice"),
+    [
+        ("1111011111", "check the link to pg2, and look"),
+        ("0100000100", "check the disk"),
+        ("", "check the link to pg2, and its"),
+    ],
+)
+def test_slow_commits_blame_the_part_that_takes_the_time(samples: str, advice: str):
+    server = json.dumps({"stalls": {"commits": {"standby": "pg2", "seconds": 30}}})
+    (finding,) = read_hazards("shop", f"link {samples}\nserver {server}").reasons
     assert finding.hint.startswith(advice)
 
 

@@ -239,9 +239,9 @@ SPECIFIC = (
     ),
     Alarm(
         *("ConnectionsRunningOut", "warning", "tuchanka_instance_connections_scarce", ">", 0, 20),
-        help="1 while 90 % of the primary's connections for clients are in use.",
+        help="Above 0 while 90 % of the primary's connections are in use, or a pool is full.",
         counts="connections",
-        says="is running out of connections: new clients may be refused",
+        says="is running out of connections: new clients may wait, or be refused",
         advice=advise("run {} to see who has them", *TOP),
     ),
     Alarm(

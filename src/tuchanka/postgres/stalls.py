@@ -8,6 +8,9 @@ from typing import Any, NamedTuple
 
 from tuchanka.base.durations import format_duration
 from tuchanka.base.findings import Finding
+from tuchanka.base.quoting import literal
+from tuchanka.node.proxy.full_pools import FULL_S, FullPool, parse_report
+from tuchanka.node.proxy.names import CHECK_ROLE, FULL_POOL
 
 
 class Limits(NamedTuple):
@@ -23,8 +26,9 @@ class Limits(NamedTuple):
 
 
 CONNECTIONS_SHARE = 0.9
-DISK_SHARE = 0.25
-"""The standby's disk is the cause if at least this share of the lag passes between the write and the flush."""
+LINK_SHARE = 0.7
+"""The link is the cause if WAL waits for it in this share of the samples. A standby with a slow disk stops reading,
+so its write lag is no smaller than that of a slow link."""
 END_PREPARED = "find it in pg_prepared_xacts, and have its transaction manager commit it or roll it back"
 
 # Left out: an advisory lock, for which a spare worker may wait for days; a concurrent index build, which waits for
@@ -63,8 +67,11 @@ select jsonb_strip_nulls(jsonb_build_object(
      select sum(case name when 'max_connections' then 1 else -1 end * current_setting(name, true)::int) as most
        from unnest(array['max_connections', 'superuser_reserved_connections', 'reserved_connections']) name) server
    where used >= {share} * most group by usename, usesysid, used, most order by count(*) desc limit 1),
+ 'pool', (select jsonb_build_object('proxy', host(client_addr), 'report', substring(query from '''([0-9a-f]*)'''))
+   from clients where usename = '{check_role}' and application_name = '{full_pool}'
+     and query ~ '^select ''[0-9a-f]*''$' order by client_addr, backend_start desc limit 1),
  'commits', (select jsonb_build_object('standby', application_name, 'seconds', extract(epoch from flush_lag),
-     'write_s', extract(epoch from write_lag))
+     'client_port', client_port)
    from pg_stat_replication where sync_state in ('sync', 'quorum') and flush_lag >= '{commit_s} s'
      and exists (select from clients where wait_event = 'SyncRep')
    order by flush_lag limit 1))))"""
@@ -72,11 +79,15 @@ select jsonb_strip_nulls(jsonb_build_object(
 
 def render_query(limits: Limits | None = None) -> str:
     """Return a subquery whose value is a JSON object, with a member for each kind of stall that the server has."""
-    return QUERY.format(**(limits or Limits())._asdict(), share=CONNECTIONS_SHARE)
+    names = {"check_role": CHECK_ROLE, "full_pool": FULL_POOL}
+    return QUERY.format(**(limits or Limits())._asdict(), share=CONNECTIONS_SHARE, **names)
 
 
 def judge_stalls(stalls: Mapping[str, Mapping[str, Any]]) -> Iterator[Finding]:
-    """Yield a finding for each member in the answer to ``render_query``."""
+    """Yield a finding for each member in the answer to ``render_query``.
+
+    The caller may add ``in_flight`` to ``commits``: the share of the time in which WAL waits for the link.
+    """
     if lock := stalls.get("lock"):
         yield _report_lock(lock)
     if idle := stalls.get("idle"):
@@ -93,6 +104,8 @@ def judge_stalls(stalls: Mapping[str, Mapping[str, Any]]) -> Iterator[Finding]:
         yield Finding("open-transaction", says, END_PREPARED)
     if connections := stalls.get("connections"):
         yield _report_connections(connections)
+    if (pool := stalls.get("pool")) and (full := parse_report(pool["report"])):
+        yield _report_full_pool(pool["proxy"], full)
     if commits := stalls.get("commits"):
         yield _report_slow_commits(commits)
 
@@ -132,10 +145,34 @@ def _report_connections(connections: Mapping[str, Any]) -> Finding:
     return Finding("connections", says, hint)
 
 
+def _report_full_pool(proxy: str, pool: FullPool) -> Finding:
+    if pool.client_limit:
+        says = (
+            f"has a PgBouncer on {proxy} with {pool.all_clients} of its {pool.client_limit} clients; "
+            f"{pool.role} has {pool.clients} in {pool.database}"
+        )
+        return Finding("connections", says, "shrink that application's pool, or raise proxy.settings.max_client_conn")
+    says = (
+        f"has a full pool on {proxy}: {pool.role} holds all its {pool.busy} connections to {pool.database}, "
+        f"and {pool.waiting} more {'client waits' if pool.waiting == 1 else 'clients wait'}"
+    )
+    statement = (
+        "select pg_terminate_backend(pid) from pg_stat_activity "  # noqa: S608 - literals
+        f"where (usename, datname, client_addr) = ({','.join(map(literal, (pool.role, pool.database, proxy)))}) "
+        f"and now() - coalesce(xact_start, state_change) > make_interval(secs => {FULL_S:g})"
+    )
+    hint = f"raise the pool_size; to end the sessions that keep a connection for long, run '{statement}' there"
+    return Finding("connections", says, hint)
+
+
 def _report_slow_commits(commits: Mapping[str, Any]) -> Finding:
     standby, lag_s = commits["standby"], commits["seconds"]
     says = f"has commits that wait {format_duration(lag_s)} for {standby}, "
-    if lag_s - commits.get("write_s", lag_s) >= DISK_SHARE * lag_s:
-        return Finding("slow-commits", f"{says}which flushes its WAL slowly", f"check the disk of {standby}")
+    if "in_flight" not in commits:
+        return Finding("slow-commits", says.removesuffix(", "), f"check the link to {standby}, and its disk")
+    if commits["in_flight"] < LINK_SHARE:
+        return Finding(
+            "slow-commits", f"{says}which stores its WAL slowly", f"check the disk and the load of {standby}"
+        )
     hint = f"check the link to {standby}, and look for a job that writes more WAL than the link carries"
     return Finding("slow-commits", f"{says}where the WAL arrives late", hint)

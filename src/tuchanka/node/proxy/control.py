@@ -14,7 +14,7 @@ from tuchanka.node.proxy.address import release_vip
 from tuchanka.node.proxy.drain import drain_pooler, hold_connections
 from tuchanka.node.proxy.haproxy import find_worker
 from tuchanka.node.proxy.lease import Lease
-from tuchanka.node.proxy.names import CHECK_ROLE, ProxyNames, Settings
+from tuchanka.node.proxy.names import ProxyNames, Settings, format_check_login
 from tuchanka.node.proxy.pools import let_pools_grow, send_pause
 from tuchanka.node.proxy.watch import find_objection, prepare_route, watch_haproxy
 from tuchanka.node.session import CONSOLE, Session
@@ -94,11 +94,9 @@ def run_pause_verb(names: ProxyNames, port: int, verb: str) -> bool:
 
 def try_login(names: ProxyNames, settings: Settings, port: int) -> str:
     """Log in as a client does and run a query; return the error, or nothing."""
-    passfile = names.find_config("pgpass")
-    target = f"host={settings.address} port={port} user={CHECK_ROLE} dbname=postgres passfile={passfile}"
     isolation = "set transaction isolation level read committed; "  # a standby refuses serializable
     query = f"{isolation}{FOR_TRANSACTION}select pg_is_in_recovery()"
-    psql = ["psql", "-XAtqw", f"{target} gssencmode=disable", "-c", query]
+    psql = ["psql", "-XAtqw", format_check_login(names, settings.address, port), "-c", query]
     try:
         done = subprocess.run(
             psql, capture_output=True, encoding="utf-8", errors="replace", timeout=LOGIN_S, check=False

@@ -12,6 +12,8 @@ READ_VALID_S = 2.0
 """How long a copy's answer counts for the read port."""
 REPLICA_DRAIN = "tuchanka-replica-drain"
 """While a session of postgres has this application name, the proxies send no new readers to its server."""
+FULL_POOL = "tuchanka-full-pool"
+"""The application name of a session whose last query describes a full pool."""
 CHECK_EVERY_S, CHECK_S = 0.1, 1.0
 """HAProxy's interval between role checks, and the time for an answer."""
 PRIMARY_CHECK_EVERY_S = 0.3
@@ -30,9 +32,9 @@ class Settings:
     A proxy ends its sessions when it has not reached a primary for ``silence_s``. Planned work waits ``pause_s``
     for a transaction. ``vips`` has the address of the proxies' VIP, if this machine can have it; while that address
     is being changed, it has the old and the new address. ``pool_sizes`` has the databases with their own size, and
-    ``user_limit`` is PgBouncer's ``max_user_connections``. ``read_port`` is 0 if there is none. It leads to the nodes
-    and ``replicas``, for which ``streams`` has the application names of their WAL receivers. Connections to the
-    servers come from ``source``.
+    ``user_limit`` and ``client_limit`` are PgBouncer's ``max_user_connections`` and ``max_client_conn``.
+    ``read_port`` is 0 if there is none. It leads to the nodes and ``replicas``, for which ``streams`` has the
+    application names of their WAL receivers. Connections to the servers come from ``source``.
     """
 
     address: str
@@ -54,6 +56,7 @@ class Settings:
     streams: dict[str, str] = field(default_factory=dict)
     source: str = ""
     lifetime: str = "3600"
+    client_limit: int = 0
 
     @property
     def ports(self) -> tuple[int, ...]:
@@ -135,3 +138,9 @@ class ProxyNames:
     def lease(self) -> str:
         """The path of the file that names the primary before a pause; the pausing command keeps touching it."""
         return f"/run/proxy-lease-{self.instance}"
+
+
+def format_check_login(names: ProxyNames, address: str, port: int) -> str:
+    """Return the connection string by which the proxy's own role logs in as a client does."""
+    login = f"user={CHECK_ROLE} dbname=postgres passfile={names.find_config('pgpass')}"
+    return f"host={address} port={port} {login} gssencmode=disable"

@@ -76,12 +76,14 @@ def let_pools_grow(console: Session, settings: Settings) -> None:
 class PoolLimiter:
     """Sets ``default_pool_size`` on PgBouncer's console, and closes idle pools if there are too many.
 
-    ``wanted`` is the last count of the server connections, including those that have not logged in.
+    ``wanted`` is the last count of the server connections, including those that have not logged in, and ``rows``
+    are the last answer to SHOW POOLS.
     """
 
     def __init__(self, console: Session, settings: Settings) -> None:
         self._console, self._settings = console, settings
         self._due, self._was_holding, self.wanted = 0.0, False, 0
+        self.rows: Sequence[Mapping[str, str]] = ()
 
     def look(self, *, is_holding: bool = False, is_recycling: bool = False) -> None:
         """Adjust the size, if that is due.
@@ -92,7 +94,7 @@ class PoolLimiter:
         if time.monotonic() < self._due and is_holding == self._was_holding:
             return
         self._was_holding = is_holding
-        rows = self._console.ask_table("SHOW POOLS")
+        rows = self.rows = self._console.ask_table("SHOW POOLS")
         self._due = time.monotonic() + (EVERY_S if rows else RETRY_S)  # a hung PgBouncer must not delay the route
         if not rows:
             return

@@ -17,6 +17,7 @@ from typing import NoReturn
 
 from tuchanka.node.proxy.address import VipOffer
 from tuchanka.node.proxy.bypass import Bypass
+from tuchanka.node.proxy.full_pools import FullPoolReporter
 from tuchanka.node.proxy.haproxy import (
     NO_NODE,
     POOLER,
@@ -233,6 +234,7 @@ def watch_haproxy(names: ProxyNames, settings: Settings, console: Session) -> No
     prepare_route(names, settings)
     watch, limiter = Watch(names, settings, console), PoolLimiter(console, settings)
     offer, primary_port = VipOffer(names, settings, console), PrimaryPort(names, settings)
+    reporter = FullPoolReporter(names, settings)
     while True:
         is_settled = watch.look()
         if settings.vips:
@@ -240,5 +242,6 @@ def watch_haproxy(names: ProxyNames, settings: Settings, console: Session) -> No
         if watch.bypass:
             limiter.look(is_holding=watch.hold.is_holding, is_recycling=watch.bypass.should_recycle)
             watch.bypass.share_budget(limiter.wanted)
+            reporter.look(limiter.rows if is_settled else ())
         notify_systemd(b"WATCHDOG=1")
         time.sleep(CHECK_EVERY_S if is_settled else SOON_S)

@@ -1,6 +1,8 @@
 """Dangers that a failover would not cure: damaged pages and backups, certificates, slots, old rows, stalls. Pure."""
 
 import json
+import math
+import re
 import shlex
 import ssl
 from collections.abc import Iterator, Mapping
@@ -88,11 +90,12 @@ def render_hazards_probe(instance: Instance) -> str:
 def read_hazards(instance: str, output: str, *, has_failed: bool = False) -> Hazards:
     """Return the findings and gauges in the probe's output; ``has_failed``: another check of the copy has failed."""
     reasons, gauges, now = list[Finding](), dict[str, float](), 0
+    samples = "".join(re.findall(r"(?m)^link ([01]+)$", output))
     for keyword, _, text in (line.partition(" ") for line in output.removesuffix(TIMED_OUT).splitlines()):
         if keyword == "now" and text.isdecimal():
             now = int(text)
         elif keyword == "server" and text.endswith("}"):
-            reasons += _judge_server(json.loads(text))
+            reasons += _judge_server(json.loads(text), samples)
         elif keyword in {"chain", "authority", "served"}:
             reasons += _judge_certificates(keyword, text, now)
         elif keyword == "unarchived":
@@ -107,8 +110,18 @@ def read_hazards(instance: str, output: str, *, has_failed: bool = False) -> Haz
             if keyword in TITLES and text.endswith("}") and (outcome := json.loads(text))["passed"]:
                 gauges[f"archive_{keyword}_duration_seconds"] = outcome["seconds"]
                 gauges[f"archive_{keyword}_passed_seconds"] = outcome["passed"]
+            if ended := _read_success(report, text):  # the newer of two repositories counts
+                name = f"archive_{report}_age_seconds"
+                gauges[name] = max(min(now - ended, gauges.get(name, math.inf)), 0)
     gauges |= {"instance_checks_late": 1} if has_failed or output.endswith(TIMED_OUT) else {}
     return Hazards(tuple(reasons), gauges)
+
+
+def _read_success(report: str, text: str) -> float:
+    """Return when the last backup or test restore has succeeded, in seconds since 1970; 0 for another report."""
+    if report == "restore" and text.endswith("}"):
+        return float(json.loads(text)["passed"])
+    return int(text) if report == "backup" and text.isdecimal() else 0
 
 
 def _judge_archive(instance: str, repository: Repository, report: str, text: str) -> Iterator[Finding]:
@@ -150,9 +163,12 @@ def _judge_backlog(age_s: float, failure: str) -> Iterator[Finding]:
         yield Finding("archive", says, *advice, quote=failure)
 
 
-def _judge_server(server: Mapping[str, Any]) -> Iterator[Finding]:
+def _judge_server(server: Mapping[str, Any], link_samples: str) -> Iterator[Finding]:
     """Yield the findings for stalls, lost databases, bad checksums, overdue freezing, and slots that hold VACUUM."""
-    yield from stalls.judge_stalls(server.get("stalls", {}))
+    found = server.get("stalls", {})
+    if link_samples and "commits" in found:
+        found = found | {"commits": found["commits"] | {"in_flight": link_samples.count("1") / len(link_samples)}}
+    yield from stalls.judge_stalls(found)
     for database in server.get("vanished") or ():
         hint = "recover it from the archive; if it was moved or is not needed, remove its table, and apply"
         yield Finding("vanished", f"has lost the declared database {database}", hint)

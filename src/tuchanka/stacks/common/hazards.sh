@@ -5,7 +5,7 @@ data=$1 port=$2 archive=$3
 shift 3
 export LC_ALL=C
 echo "now $(date +%s)"
-if [ -e "$data/standby.signal" ]; then reports=restore; else reports="verify faulty"; fi
+if [ -e "$data/standby.signal" ]; then reports=restore; else reports="verify faulty backup"; fi
 print_reports() {   # the prefix of a repository's files, and that of its keywords
     for report in $reports; do
         [ ! -e "$1-$report" ] || sed "s/^/$2$report /" "$1-$report"
@@ -27,9 +27,19 @@ print_dates() {
     openssl crl2pkcs7 -nocrl -certfile /dev/stdin | openssl pkcs7 -print_certs -text -noout |
         sed -En 's/^ *Not (Before|After) *: //p' | tr '\n' ,
 }
+# Prints a 1 for each of ten samples in which data waits for the link to a slow standby, and otherwise a 0. That data is
+# unacknowledged, or unsent although the standby's window is open.
+sample_link() {
+    sender=$(printf '%s' "$1" | sed -n 's/.*"client_port": \([0-9][0-9]*\).*/\1/p')
+    [ -z "$sender" ] || for _ in 1 2 3 4 5 6 7 8 9 10; do
+        ss -HtinO state established "( sport = :$port and dport = :$sender )" |
+            sed -E 's/.* unacked:.*|^[0-9]+ +[1-9].* snd_wnd:[0-9]{5}.*/1/; t; s/.*/0/'
+        sleep 0.03
+    done | tr -d '\n'
+}
 "$@" | while read -r keyword text; do
     case $keyword in
-        server) printf 'server %s\n' "$text" ;;
+        server) printf 'link %s\nserver %s\n' "$(sample_link "$text")" "$text" ;;
         unarchived) printf 'unarchived %s %.500s\n' "$text" "$(read_push_failure)" ;;
         served) echo "served $(read_served | print_dates)|$text" ;;
         *)
