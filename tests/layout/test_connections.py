@@ -45,6 +45,8 @@ INDIRECT = {
 }
 """Unit → the unit that gives it the options."""
 EXEMPT = {
+    "cli/entry.py QUICK": "names a command",
+    "node/proxy/full_pools.py look": "selects only a literal",
     "api/opening.py DEPLOYED": "the names of commands",
     "machines/systems/dnf.py OF_PGDG": "the files by which dnf chooses a package",
     "manage/apply/lockouts.py SHOW_CLIENTS": "PgBouncer's console, which runs no SQL",

@@ -3,10 +3,17 @@
 import gc
 import os
 import sys
+from itertools import takewhile
 lazy from pathlib import Path
 
 lazy from tuchanka.ui.cli.main import main as run
 lazy from tuchanka.ui.completion.candidates import as_lines, candidates
+
+QUICK = frozenset(
+    {"status", "uri", "psql", "exec", "events", "logs", "alarms", "metrics", "plan", "hosts", "top"}
+    | {"archive", "jobs", "replicas", "explain", "check", "timing", "topology", "watchdog", "diagram"}
+)
+"""The commands that import each module at its first use. In a measurement, that would look like a stall."""
 
 
 def main() -> int:
@@ -16,6 +23,9 @@ def main() -> int:
         return 0
     os.environ.setdefault("PYDANTIC_DISABLE_PLUGINS", "1")  # the search for them reads every installed package
     gc.disable()  # until the commands are there: of what is imported nothing is garbage
+    if not QUICK.isdisjoint(takewhile("--".__ne__, sys.argv[1:])):
+        sys.set_lazy_imports_filter(lambda importer, *_: str(importer).startswith("tuchanka."))
+        sys.set_lazy_imports("all")
     try:
         return run()
     except KeyboardInterrupt:

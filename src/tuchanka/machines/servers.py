@@ -102,6 +102,7 @@ class Server(SshNode):
         self._login_s = login_s
         self._failure, self._failed = "", -math.inf
         self._admitted: Master | None = None
+        self._has_run = False
 
     async def log_in(self) -> None:
         """Open the shared SSH connection unless it is open, and verify that it can run commands.
@@ -203,11 +204,15 @@ class Server(SshNode):
     ) -> tuple[int, bytes, bytes]:
         """Log in, with a separate deadline, then run ``argv``; return its exit status, stdout and stderr."""
         await self.log_in()
-        return await super().execute(argv, stdin, user, timeout)
+        done = await super().execute(argv, stdin, user, timeout)
+        self._has_run = True
+        return done
 
     async def _make_command(self, argv: Sequence[str], terminal: str) -> list[str]:
+        await self.log_in()
         # The caller can't repeat the command, so find out first how the server treats a session.
-        await self.execute(["true"], b"", None, PROBE_S)
+        if not self._has_run:
+            await self.execute(["true"], b"", None, PROBE_S)
         return await super()._make_command(argv, terminal)
 
 

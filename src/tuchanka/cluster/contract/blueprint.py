@@ -22,7 +22,7 @@ from tuchanka.topology.prediction import ClientTimeout, Reaction, TimingSheet
 from tuchanka.topology.traits import NAMES, StackName
 from tuchanka.topology.types import Cluster, Topology
 
-Somewhere = TypeVar("Somewhere", bound=Lab | Servers)
+Somewhere = TypeVar("Somewhere", bound="Lab | Servers")
 
 
 class Blueprint(Protocol):

@@ -11,10 +11,10 @@ from tuchanka.api.opening import load_topology, locate_lab, open_as_deployed
 from tuchanka.api.running import run
 from tuchanka.base.errors import InputError
 from tuchanka.base.system_paths import PATHS
-from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.recorded import with_recorded_factors
 from tuchanka.cluster.deployment.servers import folder_of
+from tuchanka.cluster.quick_primary import locate_primary
 from tuchanka.manage.client_endpoint import ClientAccess
 from tuchanka.manage.client_timeout import describe_client_timeout, find_client_timeout
 from tuchanka.manage.client_tls import choose_tls, list_hosts
@@ -183,6 +183,6 @@ def psql(
     deployment = open_as_deployed(call_of(context))
     cluster = deployment.topology.cluster_with_instance(instance)
     chosen = cluster.instance(instance)
-    node = deployment.machine(run(find_primary_node(deployment, cluster, chosen)))
+    node = deployment.machine(run(locate_primary(deployment, cluster, chosen)))
     command = [*AS_POSTGRES.split(), "env", f"HOME={PATHS.home}", "psql", "-p", str(chosen.port)]
     raise typer.Exit(run_among_files(node, command, invocation))

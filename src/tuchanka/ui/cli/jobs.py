@@ -11,8 +11,8 @@ from tuchanka.api.opening import open_as_deployed
 from tuchanka.api.running import run
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.waiting import apart
-from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.quick_primary import locate_primary
 from tuchanka.postgres.jobs import JobStatus
 from tuchanka.postgres.jobs import jobs as look
 from tuchanka.services.extensions import CRON
@@ -38,7 +38,7 @@ def jobs(
     chosen = _chosen(deployment, instance)
 
     async def one(cluster: Cluster, kept: Instance) -> tuple[JobStatus, ...]:
-        primary = deployment.machine(await find_primary_node(deployment, cluster, kept))
+        primary = deployment.machine(await locate_primary(deployment, cluster, kept))
         return await look(primary, kept.port, kept.name, ZoneInfo(deployment.topology.timezone))
 
     answers, failed = run(apart(*(one(*which) for which in chosen)))

@@ -18,7 +18,7 @@ from tuchanka.base.errors import InputError, UnknownName
 from tuchanka.base.files import printable
 from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.cluster import journal
-from tuchanka.cluster.contract.stack import find_primary_node
+from tuchanka.cluster.quick_primary import locate_primary
 from tuchanka.machines.base import Node
 from tuchanka.topology.types import Topology
 from tuchanka.ui.cli.context import call_of
@@ -106,7 +106,7 @@ def _find_primary(call: Call, topology: Topology, name: str | None) -> tuple[Nod
         raise InputError("an adopted instance has its own log destination", hint=hint, code="unsupported")
     deployment = open_as_deployed(call)
     cluster, instance = deployment.topology.choose_instance(name)
-    node = run(find_primary_node(deployment, cluster, instance))
+    node = run(locate_primary(deployment, cluster, instance))
     call.frontend.inform(f"the log of {instance.name} on its primary, {node}")
     return deployment.machine(node), [instance.name]
 

@@ -23,9 +23,9 @@ from tuchanka.base.durations import format_duration
 from tuchanka.base.files import printable
 from tuchanka.base.runner import Runner
 from tuchanka.base.sizes import size
-from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.primary_socket import serve_primary
+from tuchanka.cluster.quick_primary import locate_primary
 from tuchanka.postgres.workload import Row, Workload, read_workload
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster
@@ -56,7 +56,7 @@ def top(
     """
     deployment = open_as_deployed(call_of(context))
     cluster, chosen = deployment.topology.choose_instance(instance)
-    node = run(find_primary_node(deployment, cluster, chosen))
+    node = run(locate_primary(deployment, cluster, chosen))
     if sys.stdin.isatty() and sys.stdout.isatty() and not settings(context).json:
         raise typer.Exit(run(_show_live(deployment, cluster, chosen, node)) and 3)
     workload = run(read_workload(deployment.machine(node), chosen))
@@ -69,7 +69,7 @@ async def _show_live(deployment: Deployment, cluster: Cluster, instance: Instanc
     known = [node]
 
     async def find_primary() -> Runner:
-        return deployment.machine(known.pop() if known else await find_primary_node(deployment, cluster, instance))
+        return deployment.machine(known.pop() if known else await locate_primary(deployment, cluster, instance))
 
     environment = {name: value for name, value in make_environment().items() if not name.startswith("PG")}
     async with serve_primary(instance, find_primary) as directory:
