@@ -19,6 +19,8 @@ HELP = {
     "tuchanka_cluster_healthy": "1 if the cluster can survive the next fault.",
     "tuchanka_node_online": "1 if the node is an online member of the cluster.",
     "tuchanka_archive_waiting_seconds": "The age of the oldest WAL segment that waits for the archive, or 0.",
+    "tuchanka_archive_backup_age_seconds": "The age of the newest backup; absent without a backup.",
+    "tuchanka_archive_restore_age_seconds": "The age of the last successful test restore; absent without one.",
     "tuchanka_archive_verify_passed_seconds": "When the archive last passed its verification, in seconds since 1970.",
     "tuchanka_archive_verify_duration_seconds": "The duration of the last successful verification.",
     "tuchanka_archive_restore_passed_seconds": "When a test restore last succeeded, in seconds since 1970.",

@@ -4,21 +4,23 @@ from dataclasses import dataclass, field, replace
 
 from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.base.runner import Runner
-from tuchanka.base.waiting import together
+from tuchanka.base.waiting import both, together
 from tuchanka.cluster.archive import ownership, targets
 from tuchanka.cluster.archive.backup import find_repository, make_backup, must_be_archived
 from tuchanka.cluster.archive.placement import describe_place
 from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.quick_primary import locate_primary
 from tuchanka.migrations.servers.older_nodes import prepare_start
 from tuchanka.node.archive import aside as temporary
 from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.aside import Aside
 from tuchanka.node.archive.contents import info
+from tuchanka.node.archive.outcomes import Check, Outcome, read_outcomes
 from tuchanka.node.archive.owner import find_write_obstacle
 from tuchanka.node.archive.paths import FIRST, keeper_unit
-from tuchanka.node.archive.pgbackrest import Backup, Unavailable
+from tuchanka.node.archive.pgbackrest import Backup, Info, Unavailable
 from tuchanka.node.archive.repositories import get_repository, use_repository
 from tuchanka.node.archive.restore import Recovered
 from tuchanka.node.archive.status import ArchiveStatus, archive_status, measure_archive
@@ -52,7 +54,7 @@ async def read_status(
     deployment: Deployment, cluster: Cluster, instance: Instance, *, whole: bool = False
 ) -> list[ArchiveStatus]:
     """Return each repository's status as the primary sees it; ``whole`` looks for gaps since the first backup."""
-    machine = deployment.machine(await find_primary_node(deployment, cluster, instance))
+    machine = deployment.machine(await locate_primary(deployment, cluster, instance))
     clients = (use_repository(machine, place) for place in archive_of(deployment.topology).repositories)
     return [*await together(*(_read_repository(deployment, instance, client, whole=whole) for client in clients))]
 
@@ -64,18 +66,30 @@ async def _read_repository(
 
     With ``whole``, look for WAL gaps since the first backup.
     """
-    status = await archive_status(machine, machine.name, instance.name, instance.port, whole=whole)
+
+    async def read_details() -> tuple[Info, str, dict[Check, Outcome]] | Unavailable:
+        try:
+            contents, outcomes = await both(info(machine, instance.name), read_outcomes(machine, instance.name))
+            port, version = instance.port, instance.postgresql
+            return contents, await find_write_obstacle(machine, instance.name, port, version, contents), outcomes
+        except Unavailable as error:
+            return error
+
+    reading = archive_status(machine, machine.name, instance.name, instance.port, whole=whole)
+    status, details = await both(reading, read_details())
     status = replace(status, path=ownership.locate_own_archive(deployment, instance.name, get_repository(machine)))
     if status.problem:
         return status
+    if isinstance(details, Unavailable):
+        return replace(status, problem=str(details))
+    contents, obstacle, outcomes = details
+    tested = outcomes["restore"].passed if "restore" in outcomes else 0
     try:
-        contents = await info(machine, instance.name)
-        obstacle = await find_write_obstacle(machine, instance.name, instance.port, instance.postgresql, contents)
         retention, usable = archive_of(deployment.topology).retention, replace(contents, backups=status.serving)
         estimate = await measure_archive(machine, instance.name, usable, retention)
     except Unavailable as error:
         return replace(status, problem=str(error))
-    return replace(status, unowned=obstacle, estimate=estimate)
+    return replace(status, unowned=obstacle, estimate=estimate, tested=tested or None)
 
 
 async def begin_archive(deployment: Deployment, instance: Instance, primary: str, progress: Progress) -> str:

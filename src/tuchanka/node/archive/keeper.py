@@ -143,6 +143,7 @@ async def maintain_archive(machine: Runner, kept: KeptInstance) -> None:
         _note(f"{kept.name}: the archive is for PostgreSQL {kept.postgresql} from now on")
         catalogue = await read_marked_info(machine, kept.instance)
     _publish(kept.name, "faulty", find_faulty_backup(catalogue))
+    _publish(kept.name, "backup", str(catalogue.last.ended) if catalogue.last else "")
     log = await read_written_wal(machine, kept.port)
     lineage = log.way
     try:
@@ -197,6 +198,7 @@ async def complete_archive(machine: Runner, kept: KeptInstance, found: Info, log
         await _repair(machine, kept.instance, found)
         await psql_long(machine, kept.port, pgbackrest.BEFORE, what="the checkpoint")
         await _back_up(machine, kept, wanted.kind)
+        _publish(kept.name, "backup", str(int(time.time())))
         _publish(kept.name, "window", superseded and f"{kept.name}: {superseded}")
     return next((rest_s for rest_s in RESTS_S if was_complete and not find_due(time.time() + rest_s)), 0)
 

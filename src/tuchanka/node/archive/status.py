@@ -55,6 +55,8 @@ class ArchiveStatus:
     earlier: tuple[Backup, ...] = ()
     """The backups from before a major upgrade."""
     estimate: Estimate | None = None
+    tested: float | None = None
+    """When a test restore last succeeded, in seconds since 1970."""
 
     @property
     def serving(self) -> tuple[Backup, ...]:
