@@ -40,7 +40,8 @@ def test_no_other_file_knows_a_distribution():
 def test_the_system_has_packages_for_every_stack_and_service():
     for system in SYSTEMS.values():
         assert system.packages.stacks.keys() == {*NAMES}
-        assert system.packages.services.keys() == {*registry.packages(), "sysctl", "psql", "Python"} - {"pgbackrest"}
+        others = {"sysctl", "psql", "Python", "postgres exporter", "pgbouncer exporter"}
+        assert system.packages.services.keys() == {*registry.packages(), *others} - {"pgbackrest"}
 
 
 def test_no_program_of_the_nodes_imports_the_system():

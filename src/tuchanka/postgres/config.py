@@ -21,7 +21,7 @@ from tuchanka.postgres.privileged_logins import (
 )
 from tuchanka.postgres.proxy_access import render_server_rules
 from tuchanka.postgres.sizing import is_english, sized_settings
-from tuchanka.services import registry
+from tuchanka.services import exporters, registry
 from tuchanka.services.base import client_networks
 from tuchanka.services.templating import fill
 from tuchanka.topology.endpoint import list_trusted_subnets, replicates_through_vip
@@ -130,6 +130,7 @@ def instance_files(
             inherited=hba,
             leading=leading,
             trailing=trailing,
+            metrics_role=exporters.ROLE if topology.metrics else "",
             replicator=paths.replicator,
             heartbeat=paths.heartbeat,
             node_roles=node_roles,

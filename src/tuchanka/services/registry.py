@@ -9,6 +9,7 @@ from tuchanka.services.accounts.servers import DirectoryService, KdcService
 from tuchanka.services.archive.repository import RepositoryService
 from tuchanka.services.archive.service import ArchiveService
 from tuchanka.services.base import EXPIRY_S, TLS_CERTIFICATE, Service, Sql
+from tuchanka.services.exporters import ExporterService
 from tuchanka.services.extensions import Extensions, Jobs
 from tuchanka.services.heartbeat import Heartbeat
 from tuchanka.services.links import RoutesService
@@ -29,7 +30,7 @@ SERVICES: tuple[Service, ...] = (
     *(StoreService(), RepositoryService(), ArchiveService()),
     *(KdcService(), DirectoryService(), AccountsService()),
     *(ZabbixService(), ZabbixAgents(), RecorderService(), MonitorService(), ObserverService()),
-    *(ProxyService(), Jobs(), ReplicaService(), RoutesService()),
+    *(ProxyService(), Jobs(), ReplicaService(), RoutesService(), ExporterService()),
 )
 
 EXPIRES = f"""\

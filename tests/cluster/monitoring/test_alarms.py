@@ -23,7 +23,7 @@ from tuchanka.cluster.monitoring.dashboard import dashboard
 from tuchanka.cluster.monitoring.exposition import as_figures
 from tuchanka.cluster.monitoring.prometheus import MetricsCollector, rules
 from tuchanka.cluster.state import ClusterState, Copy, DeviceState, PairState, TimeAlone
-from tuchanka.services.zabbix.service import template
+from tuchanka.services.zabbix.template import template
 from tuchanka.stacks.common import on_duty
 from tuchanka.stacks.common.hazards import read_hazards
 from tuchanka.stacks.pacemaker.observe.reports import join_reports
@@ -107,7 +107,7 @@ def test_every_figure_is_told_and_explained() -> None:
         (LINKED, HEALTHY),
     ]
     checks = "".join(f'{name} {{"passed": 1, "seconds": 2, "problem": ""}}\n' for name in ("verify", "restore"))
-    checks += "unarchived 0\n(timed out)"
+    checks += "backup 1\nunarchived 0\n(timed out)"
     seen.append(
         (replace(CLUSTER, rejoin="automatic"), copies(**{B: {"gauges": read_hazards("krogan2", checks).gauges}}))
     )
@@ -128,17 +128,17 @@ def test_prometheus_gets_the_same_alarms() -> None:
 def test_zabbix_finds_every_label_that_it_uses() -> None:
     (one,) = template()["zabbix_export"]["templates"]
     (alarm, *_) = as_figures(judge_alarms(measure_cluster(CLUSTER, HEALTHY, {})))
-    for rule in one["discovery_rules"]:
+    for rule in one["discovery_rules"][:2]:  # tests/real/test_diagnosis.py has the workload
         macros = {path["lld_macro"] for path in rule["lld_macro_paths"]}
         assert macros == {f"{{#{label.upper()}}}" for label in alarm.labels}
     identifiers = re.findall(r'"uuid": "([0-9a-f]{32})"', json.dumps(template()))
-    assert len(identifiers) == len({*identifiers}) == 9
+    assert len(identifiers) == len({*identifiers}) == 16
     assert {uuid.UUID(one).version for one in identifiers} == {4}
 
 
 def test_the_dashboard_asks_for_figures_that_there_are() -> None:
     queries = [target["expr"] for panel in dashboard()["panels"] for target in panel["targets"]]
-    assert all(any(name in query for name in HELP) for query in queries)
+    assert {*re.findall(r"tuchanka_\w+", " ".join(queries))} <= HELP.keys()
     # Without honor_labels, "instance" is Prometheus' own: the address that it reads.
     assert not [one for one in json.dumps(dashboard()).split('"') if "{{instance}}" in one]
 

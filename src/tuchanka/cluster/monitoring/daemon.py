@@ -28,6 +28,7 @@ from tuchanka.cluster.monitoring.outbox import Outbox, make_message
 from tuchanka.cluster.monitoring.sampling import can_reach_vip, list_stalls, take_sample
 from tuchanka.cluster.monitoring.settings import MonitorSettings, read_settings
 from tuchanka.cluster.monitoring.view import Join
+from tuchanka.cluster.monitoring.workload import WorkloadReader
 from tuchanka.node.common.files import REPORT
 from tuchanka.node.common.text import read_text
 from tuchanka.node.events import log
@@ -197,9 +198,13 @@ def _list_duties(monitor: Monitor, complaints: dict[str, str]) -> list[Callable[
         duties.append(partial(_watch_peers, monitor))
         duties.append(partial(_serve_port, PEER_PORT, lambda: sockets.PeerServer(monitor.address, peers, *answers)))
     if metrics := settings.metrics:
-        duties.append(
-            partial(_serve_port, metrics.port, lambda: sockets.MetricsServer(metrics, monitor.read_metrics))
-        )
+        workload = WorkloadReader(settings)
+
+        def read_metrics() -> str:
+            text = monitor.read_metrics()
+            return text and text + workload.read()
+
+        duties.append(partial(_serve_port, metrics.port, lambda: sockets.MetricsServer(metrics, read_metrics)))
     return duties
 
 

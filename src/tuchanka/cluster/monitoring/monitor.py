@@ -28,7 +28,6 @@ from tuchanka.cluster.monitoring.view import Join, View, make_view
 from tuchanka.node.events import log
 from tuchanka.services import observer
 from tuchanka.services.monitor import ALERT_S, PEER_PORT, QUIET_S, WATCHED_S
-from tuchanka.topology.links import has_two_networks
 from tuchanka.topology.monitoring import Receiver
 
 LOG = logging.getLogger(__name__)
@@ -208,8 +207,7 @@ class Monitor:
     def _fetch_report(self, machine: str, address: str) -> tuple[str, str]:
         """Return the machine's report, and the reason that applies if the report is empty."""
         program = "observer" if machine in self.settings.observers else "monitor"
-        # With two networks, the route to an observer decides which address it can answer.
-        source = "" if program == "observer" and has_two_networks(self.settings.cluster) else self.address
+        source = self.settings.choose_source(machine)
         try:
             is_local = machine == self.settings.node
             report = self.reporter.read_report() if is_local else sockets.read_peer_report(source, address)
@@ -220,8 +218,7 @@ class Monitor:
 
     def look(self) -> View:
         """Fetch the reports of all machines at once, and join them to a view of the cluster."""
-        cluster = self.settings.cluster
-        machines = {**{node.name: str(node.address) for node in cluster.nodes}, **self.settings.observers}
+        cluster, machines = self.settings.cluster, self.settings.machines
         with ThreadPoolExecutor(len(machines)) as pool:
             answers = [*zip(machines, pool.map(self._fetch_report, machines, machines.values()), strict=True)]
         reports = {name: report for name, (report, _) in answers if report}

@@ -11,6 +11,7 @@ from tuchanka.services.monitor import has_exchange
 from tuchanka.services.observer import list_observed
 from tuchanka.topology.failover import Fencing, FencingDevice, Patroni, Synchronous
 from tuchanka.topology.instance import Instance, Vip
+from tuchanka.topology.links import has_two_networks
 from tuchanka.topology.monitoring import Metrics
 from tuchanka.topology.network import Proxy, Witness
 from tuchanka.topology.replicas import Replica
@@ -36,6 +37,16 @@ class MonitorSettings:
     def has_exchange(self) -> bool:
         """Whether the monitor polls the other machines, which it does only for notifications or metrics."""
         return bool(self.notifies or self.metrics)
+
+    @property
+    def machines(self) -> dict[str, str]:
+        """The addresses of all machines whose reports the monitor reads."""
+        return {**{node.name: str(node.address) for node in self.cluster.nodes}, **self.observers}
+
+    def choose_source(self, machine: str) -> str:
+        """Return the source address for a connection to a machine; with two networks, an observer's route decides."""
+        is_routed = machine in self.observers and has_two_networks(self.cluster)
+        return "" if is_routed else str(self.cluster.node(self.node).address)
 
 
 def make_settings(topology: Topology, node: str) -> MonitorSettings:

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from tuchanka.node.common.bounded_server import BoundedServer
+from tuchanka.node.observer.answer import SCRAPE_S, WORKLOAD, scrape_exporters
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY
 from tuchanka.services.monitor import PEER_PORT, REPORT_S, SOCKET
 from tuchanka.topology.monitoring import Metrics
@@ -22,7 +23,7 @@ LOG = logging.getLogger(__name__)
 CONNECT_S, LOOPBACK = 3.0, "127.0.0.1"
 MOST_BYTES, MOST_CLIENTS = 4 << 20, 32
 NEWS, NEWS_S = "tuchanka-news", 2.0
-"""A client asks for the news by this protocol of ALPN, and for the report without a protocol."""
+"""A client asks for the news or the ``WORKLOAD`` by a protocol of ALPN, and for the report without a protocol."""
 IP_FREEBIND = 15
 """The socket option of ip(7), which Python 3.11 does not name."""
 
@@ -46,24 +47,21 @@ def read_own_report() -> str:
         return _receive(connection, REPORT_S)
 
 
-def _make_context(*, is_server: bool, for_news: bool = False) -> ssl.SSLContext:
-    """Return a mutual TLS context, reloading changed certificates; ``for_news`` offers the status ALPN protocol."""
+def _make_context(*protocols: str, is_server: bool) -> ssl.SSLContext:
+    """Return a mutual TLS context that offers these protocols of ALPN; changed certificates are reloaded."""
     stamps = tuple(Path(path).stat().st_ctime_ns for path in (LAB_CA, TLS_CERTIFICATE, TLS_KEY))
-    return _load_context(stamps, is_server=is_server, for_news=for_news)
+    return _load_context(stamps, protocols, is_server=is_server)
 
 
-@lru_cache(maxsize=3)
-def _load_context(_: tuple[int, ...], *, is_server: bool, for_news: bool) -> ssl.SSLContext:
-    """Return a cached mutual TLS context; the first argument, the certificates' change times, only keys the cache.
-
-    ``for_news`` offers the ALPN protocol by which a client asks for the monitor's status instead of its report.
-    """
+@lru_cache(maxsize=4)
+def _load_context(_: tuple[int, ...], protocols: tuple[str, ...], *, is_server: bool) -> ssl.SSLContext:
+    """Return a cached mutual TLS context; the first argument, the certificates' change times, only keys the cache."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
     context.verify_mode = ssl.CERT_REQUIRED
     context.load_verify_locations(LAB_CA)
     context.load_cert_chain(TLS_CERTIFICATE, TLS_KEY)
-    if for_news:
-        context.set_alpn_protocols([NEWS])
+    if protocols:
+        context.set_alpn_protocols(protocols)
     if is_server:
         context.num_tickets = 0  # no client resumes a session
     return context
@@ -78,13 +76,22 @@ def read_peer_report(own_address: str, address: str) -> str:
         return _receive(connection, REPORT_S + CONNECT_S)
 
 
+def read_peer_workload(own_address: str, address: str) -> str:
+    """Return the output of another machine's exporters, or raise ``OSError``; the previous release has none."""
+    with (
+        socket.create_connection((address, PEER_PORT), NEWS_S, (own_address, 0)) as plain,
+        _make_context(WORKLOAD, is_server=False).wrap_socket(plain, server_hostname=address) as connection,
+    ):
+        return _receive(connection, SCRAPE_S + 1) if connection.selected_alpn_protocol() else ""
+
+
 class NodeUnreachable(OSError):
     """Not even the other node's kernel has answered."""
 
 
 def read_peer_news(own_address: str, address: str) -> str:
     """Return a peer monitor's status; raise ``NodeUnreachable`` if its host is silent, else any ``OSError``."""
-    context = _make_context(is_server=False, for_news=True)
+    context = _make_context(NEWS, is_server=False)
     try:
         plain = socket.create_connection((address, PEER_PORT), NEWS_S, (own_address, 0))
     except ConnectionRefusedError:
@@ -119,23 +126,19 @@ class MonitorServer(BoundedServer):
 
 
 class PeerServer(MonitorServer):
-    """Serves this node's report and news to the monitors at the addresses of ``peers``."""
+    """Serves this node's report, news and workload to the monitors at the addresses of ``peers``."""
 
     def __init__(
         self, address: str, peers: Collection[str], read_report: Callable[[], str], read_news: Callable[[], str]
     ) -> None:
-        self._read_report, self._read_news = read_report, read_news
+        self._answers = {None: read_report, NEWS: read_news, WORKLOAD: scrape_exporters}
         super().__init__((address, PEER_PORT), peers, REPORT_S + 2 * CONNECT_S)
 
     def finish_request(self, request: Any, client_address: Any) -> None:
-        """Send a client with a certificate of the deployment this node's full report, or the monitor's status.
-
-        The client asks for the status by ALPN; no request is read.
-        """
+        """Send a client with a certificate of the deployment what it asks for by ALPN; no request is read."""
         request.settimeout(CONNECT_S)
-        with _make_context(is_server=True, for_news=True).wrap_socket(request, server_side=True) as connection:
-            read_answer = self._read_news if connection.selected_alpn_protocol() else self._read_report
-            connection.sendall(read_answer().encode())
+        with _make_context(NEWS, WORKLOAD, is_server=True).wrap_socket(request, server_side=True) as connection:
+            connection.sendall(self._answers[connection.selected_alpn_protocol()]().encode())
 
 
 class MetricsServer(MonitorServer):
@@ -144,7 +147,7 @@ class MetricsServer(MonitorServer):
     def __init__(self, metrics: Metrics, read_metrics: Callable[[], str]) -> None:
         self.read_metrics = read_metrics
         address = "" if metrics.client_networks else LOOPBACK
-        super().__init__((address, metrics.port), [LOOPBACK, *metrics.client_networks], 2 * CONNECT_S)
+        super().__init__((address, metrics.port), [LOOPBACK, *metrics.client_networks], SCRAPE_S + 3 * CONNECT_S)
 
     def finish_request(self, request: Any, client_address: Any) -> None:
         """Answer one HTTP request."""

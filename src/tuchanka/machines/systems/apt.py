@@ -44,19 +44,20 @@ PREPARE_APT = read_script("apt_prepare.sh")
 OF_STACKS = "corosync*|pacemaker*|sbd*|pcsd*|postgresql*|patroni*|vip-manager*"
 INSTALL = with_variables(PREPARE_APT, patterns=OF_STACKS) + "$apt --with-new-pkgs upgrade\napt-get clean\n"
 UPGRADE_ONLY = with_variables(PREPARE_APT, patterns=OF_STACKS) + '$apt --quiet=2 --only-upgrade install "$@"\n'
-# Arguments: packages. PostgreSQL's own would make an instance on the port 5432, and PgBouncer's starts a pooler
-# on 6432, which is no part of any inventory.
+UNWANTED_DAEMONS = "pgbouncer prometheus-postgres-exporter prometheus-pgbouncer-exporter"
+# Arguments: packages. PostgreSQL's own would make an instance on the port 5432, and those of PgBouncer and the
+# exporters start a daemon on a port that is no part of any inventory.
 ADD = f"""\
 case " $* " in *" postgresql-"*)
     mkdir -p /etc/postgresql-common/createcluster.d
     echo 'create_main_cluster = false' > /etc/postgresql-common/createcluster.d/tuchanka.conf ;;
 esac
-had_pooler=$(command -v pgbouncer || true)
-{with_variables(PREPARE_APT, patterns=f"{OF_STACKS}|etcd*|pgbackrest*|pgbouncer*")}\
+absent=$(for program in {UNWANTED_DAEMONS}; do command -v $program > /dev/null || echo $program; done)
+{with_variables(PREPARE_APT, patterns=f"{OF_STACKS}|etcd*|pgbackrest*|pgbouncer*|prometheus-p*-exporter*")}\
 $apt --quiet=2 --no-install-recommends --no-upgrade install "$@"
-if [ -z "$had_pooler" ] && command -v pgbouncer > /dev/null; then
-    systemctl disable --quiet pgbouncer.service
-fi
+for program in $absent; do
+    ! command -v "$program" > /dev/null || systemctl disable --quiet "$program.service"
+done
 """
 
 

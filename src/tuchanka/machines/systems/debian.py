@@ -104,6 +104,8 @@ DEBIAN = System(
             "sysctl": ("procps",),
             "psql": ("postgresql-client",),
             "Python": ("python3",),
+            "postgres exporter": ("prometheus-postgres-exporter",),
+            "pgbouncer exporter": ("prometheus-pgbouncer-exporter",),
         },
         certificate_authorities="ca-certificates",
         locales="locales",

@@ -94,6 +94,8 @@ RED_HAT = System(
             "sysctl": ("procps-ng",),
             "psql": ("postgresql{}",),
             "Python": (PYTHON,),
+            "postgres exporter": (),  # neither the distribution nor PGDG has the exporters
+            "pgbouncer exporter": (),
         },
         programs={},
         certificate_authorities="ca-certificates",

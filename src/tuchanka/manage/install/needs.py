@@ -6,6 +6,7 @@ from tuchanka.machines.systems import system_of
 from tuchanka.services import registry
 from tuchanka.services.archive.repository import RepositoryService, is_repository_host
 from tuchanka.services.archive.service import with_version
+from tuchanka.services.exporters import list_exporters
 from tuchanka.services.monitor import has_exchange
 from tuchanka.services.observer import is_asked
 from tuchanka.services.proxy.service import ProxyService, is_pooled
@@ -37,12 +38,14 @@ def find_hosting_needs(topology: Topology, machine: str) -> tuple[str, ...]:
         names = system_of(topology).packages.for_services(purposes)
         packages += (*(name.format(topology.versions[-1]) for name in names), "nftables")
         packages += ["pgbouncer>=1.21"] if any(map(is_pooled, proxied)) else []
-    return tuple(dict.fromkeys((*packages, *find_observer_needs(topology, machine))))
+    return tuple(dict.fromkeys((*packages, *find_monitoring_needs(topology, machine))))
 
 
-def find_observer_needs(topology: Topology, machine: str) -> tuple[str, ...]:
-    """Return the packages that a machine needs if the nodes' monitors fetch its report as an observer; else none."""
-    return ("python3",) if is_asked(topology, machine) else ()
+def find_monitoring_needs(topology: Topology, machine: str) -> tuple[str, ...]:
+    """Return the packages of a machine's exporters, and of its observer if the nodes' monitors fetch its report."""
+    purposes = [exporter.purpose for exporter in list_exporters(topology, machine)]
+    exporters = system_of(topology).packages.for_services(purposes)
+    return (*dict.fromkeys(exporters), *(["python3"] if is_asked(topology, machine) else []))
 
 
 def needs_authority(topology: Topology, machine: str) -> bool:

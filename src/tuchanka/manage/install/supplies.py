@@ -16,7 +16,7 @@ from tuchanka.machines.providers.machine import Executor
 from tuchanka.machines.systems import carry_packages, system_of
 from tuchanka.machines.systems.system import PAF, PAF_PACKAGE
 from tuchanka.manage.install.inventory import list_required_files
-from tuchanka.manage.install.needs import find_hosting_needs, find_observer_needs, instances_on, needs_of
+from tuchanka.manage.install.needs import find_hosting_needs, find_monitoring_needs, instances_on, needs_of
 from tuchanka.manage.install.own_files import read_required_file
 from tuchanka.manage.install.ownership import refuse_path_conflicts
 from tuchanka.manage.install.snakeoil import share_snakeoil
@@ -138,7 +138,7 @@ async def carry_hosting_packages(deployment: Deployment, machine: Node) -> None:
     if not topology.environment.has_mirror:
         needed = find_hosting_needs(topology, machine.name)
         if topology.machine(machine.name) in topology.services:
-            needed = find_observer_needs(topology, machine.name)
+            needed = find_monitoring_needs(topology, machine.name)
         await _add_packages(deployment, machine, sorted({name.partition(">")[0] for name in needed}))
 
 

@@ -28,6 +28,7 @@ from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.postgres.config import list_secret_settings
 from tuchanka.postgres.privileged_logins import list_cluster_logins
 from tuchanka.postgres.single_server import read_as_postgres
+from tuchanka.services import exporters
 from tuchanka.services.proxy.service import render_removal
 from tuchanka.stacks.common.own_objects import OWN_SESSION, list_own_roles
 from tuchanka.topology.instance import Instance
@@ -64,7 +65,7 @@ def describe_plain_server(topology: Topology, instance: Instance) -> PlainServer
 def list_cluster_roles(topology: Topology, instance: Instance) -> list[str]:
     """Return the roles that a cluster may have created for itself, except those of its proxies. Pure."""
     cluster = topology.cluster_with_instance(instance.name)
-    return [*list_own_roles(cluster), *(rewind.role(machine.name) for machine in topology.machines)]
+    return [*list_own_roles(cluster), exporters.ROLE, *(rewind.role(machine.name) for machine in topology.machines)]
 
 
 def render_role_removal(topology: Topology, instance: Instance) -> str:

@@ -12,6 +12,7 @@ from tuchanka.postgres import rewind
 from tuchanka.postgres.database_rules import can_be_in_rule
 from tuchanka.postgres.known import objection
 from tuchanka.postgres.proxy_settings import can_have_entry, derive_budget, list_pool_sizes
+from tuchanka.services import exporters
 from tuchanka.services.accounts.names import CERTIFIED
 from tuchanka.services.extensions import CRON
 from tuchanka.topology.database_values import NAME_BYTES
@@ -83,7 +84,7 @@ def _check_own_pool(instance: Instance, database: Database, key: str) -> Iterato
 
 def _check_roles(topology: Topology, instance: Instance, table: str) -> Iterator[Problem]:
     """Yield the errors in the roles of the instance with the key ``table``: reserved names, and invalid settings."""
-    reserved = {"postgres", *RESERVED, LOOKUP_ROLE, CHECK_ROLE, *map(rewind.role, instance.nodes)}
+    reserved = {"postgres", *RESERVED, LOOKUP_ROLE, CHECK_ROLE, exporters.ROLE, *map(rewind.role, instance.nodes)}
     reserved |= _list_cluster_names(instance, REPLICATOR, REWINDER, HEARTBEAT)
     reserved |= {PEOPLE, CERTIFIED} if topology.accounts.directory or topology.accounts.realm else set()
     reserved.update(*((database.reader_group, database.writer_group) for database in instance.databases))

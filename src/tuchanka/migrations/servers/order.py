@@ -5,7 +5,13 @@ replaced. So ``plan`` probes for all of them until every node is up to date.
 """
 
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.migrations.servers import r02_directories, r02_etcd_tls, r02_replication_tls, r35_connect_privilege
+from tuchanka.migrations.servers import (
+    r02_directories,
+    r02_etcd_tls,
+    r02_replication_tls,
+    r35_connect_privilege,
+    r82_metrics_role,
+)
 from tuchanka.migrations.servers.migration import Migration
 from tuchanka.topology.types import Cluster
 
@@ -14,6 +20,7 @@ FINDERS = (
     (r02_replication_tls.find_migration, {"pacemaker", "patroni"}),
     (r02_etcd_tls.find_migration, {"patroni"}),
     (r35_connect_privilege.find_migration, {"patroni"}),
+    (r82_metrics_role.find_migration, {"pacemaker", "patroni"}),
 )
 """The function that probes for each migration, and the stacks that may need it."""
 

@@ -1,6 +1,7 @@
-"""Sends a machine's latest report to a client with a certificate of the deployment. No request is read.
+"""Sends a machine's latest report, or its exporters' output, to a client with a certificate of the deployment.
 
-systemd starts the program for each connection. It is installed by itself, and works with Python 3.9.
+The client chooses by ALPN, so no request is read. systemd starts the program for each connection. It is installed
+by itself, and works with Python 3.9.
 """
 
 import os
@@ -8,10 +9,35 @@ import socket
 import ssl
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
+from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 
 OLDEST_S, CLIENT_S = 900, 10
 UNPRIVILEGED = 65534
+WORKLOAD, EXPORTERS, SCRAPE_S = "tuchanka-workload", "/run/tuchanka-exporters", 5
+
+
+def scrape_exporters(directory: str = EXPORTERS) -> str:
+    """Return a section for each exporter's socket in the directory, which is empty without a timely answer."""
+    paths = sorted(Path(directory).glob("*"))
+    with ThreadPoolExecutor() as pool:
+        return "".join(pool.map(_scrape_exporter, paths))
+
+
+def _scrape_exporter(path: Path) -> str:
+    with socket.socket(socket.AF_UNIX) as plain:
+        try:
+            plain.settimeout(SCRAPE_S)
+            plain.connect(str(path))
+            connection = HTTPConnection("localhost")
+            connection.sock = plain
+            connection.request("GET", "/metrics")
+            with connection.getresponse() as response:
+                text = response.read().decode(errors="replace") if response.status == 200 else ""
+        except (OSError, HTTPException):  # the monitor shows an empty section as an exporter that is down
+            text = ""
+    return f"@@{path.name}\n{text}\n"
 
 
 def main() -> None:
@@ -23,6 +49,7 @@ def main() -> None:
     context.verify_mode = ssl.CERT_REQUIRED
     context.load_verify_locations(authority)
     context.load_cert_chain(certificate, key)
+    context.set_alpn_protocols([WORKLOAD])
     if os.getuid() == 0:
         os.setgroups([])
         os.setgid(UNPRIVILEGED)
@@ -31,7 +58,7 @@ def main() -> None:
     plain.settimeout(CLIENT_S)
     try:
         with context.wrap_socket(plain, server_side=True) as connection:
-            connection.sendall(text)
+            connection.sendall(scrape_exporters().encode() if connection.selected_alpn_protocol() else text)
     except OSError as error:
         sys.stderr.write(f"a client got no answer: {error}\n")
 

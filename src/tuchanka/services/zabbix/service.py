@@ -1,11 +1,9 @@
-"""Zabbix: the server with its database and frontend, the agents of all machines, and a template."""
+"""Zabbix: the server with its database and frontend, and the agents of all machines."""
 
 import hashlib
 import json
-import uuid
 from collections.abc import Iterator, Mapping
 from importlib import resources
-from typing import Any
 
 from tuchanka.base.connections import format_environment
 from tuchanka.base.files import File
@@ -26,106 +24,8 @@ from tuchanka.services.zabbix.names import (
     SERVER_PORT,
     ZABBIX,
 )
+from tuchanka.services.zabbix.template import TEMPLATE, template
 from tuchanka.topology.types import Topology
-
-TEMPLATE, GROUP = "tuchanka", "Templates/Databases"
-MASTER = "tuchanka.metrics"
-NAMESPACE = uuid.UUID("6f1c2f5e-3d0b-4a8e-9d55-0f8f3e1b7c21")
-POLL_S = 15
-ABSENT_IS_OFF = {"error_handler": "CUSTOM_VALUE", "error_handler_params": "0"}
-"""An item without its series would become unsupported, and its problem would never end."""
-PRIORITIES = {"critical": "HIGH", "warning": "WARNING"}
-LABELS = ("cluster", "about", "alarm", "severity", "after", "says")
-PATTERN = 'tuchanka_alarm{cluster="{#CLUSTER}",about="{#ABOUT}",alarm="{#ALARM}"}'
-
-
-def template() -> dict[str, Any]:
-    """Return the Zabbix template, in import format, for a host on which ``tuchanka metrics --listen`` runs."""
-    return {
-        "zabbix_export": {
-            "version": "7.0",
-            "template_groups": [{"uuid": _id(GROUP), "name": GROUP}],
-            "templates": [
-                {
-                    "uuid": _id(TEMPLATE),
-                    "template": TEMPLATE,
-                    "name": TEMPLATE,
-                    "description": "Fault-tolerant PostgreSQL clusters, as 'tuchanka metrics --listen' shows them.",
-                    "groups": [{"name": GROUP}],
-                    "items": [
-                        {
-                            "uuid": _id(MASTER),
-                            "name": "State of the clusters",
-                            "type": "HTTP_AGENT",
-                            "key": MASTER,
-                            "delay": f"{POLL_S}s",
-                            "history": "0",
-                            "value_type": "TEXT",
-                            "trends": "0",
-                            "timeout": "10s",
-                            "url": "{$TUCHANKA.URL}",
-                        }
-                    ],
-                    "discovery_rules": [_alarms(severity) for severity in PRIORITIES],
-                    "macros": [
-                        {
-                            "macro": "{$TUCHANKA.URL}",
-                            "value": "http://127.0.0.1:9750/metrics",
-                            "description": "Where 'tuchanka metrics --listen' runs.",
-                        }
-                    ],
-                }
-            ],
-        }
-    }
-
-
-def _alarms(severity: str) -> dict[str, Any]:
-    """Return the Zabbix discovery rule that makes an item and a trigger for each alarm of a severity."""
-    key = f"tuchanka.alarm[{{#CLUSTER}},{{#ABOUT}},{{#ALARM}},{severity}]"
-    # min() of an item that has just been discovered would raise the alarm with its first value.
-    has_history = f"count(/{TEMPLATE}/{key},2h)*{POLL_S}>={{#AFTER}}"
-    item = f"{{#CLUSTER}}: {{#ABOUT}}, {{#ALARM}} ({severity})"
-    return {
-        "uuid": _id(f"alarms {severity}"),
-        "name": f"Alarms, {severity}",
-        "type": "DEPENDENT",
-        "key": f"tuchanka.alarms[{severity}]",
-        "item_prototypes": [
-            {
-                "uuid": _id(f"alarm {severity}"),
-                "name": item,
-                "type": "DEPENDENT",
-                "key": key,
-                "trends": "0",
-                "preprocessing": [
-                    {"type": "PROMETHEUS_PATTERN", "parameters": [PATTERN, "value", ""], **ABSENT_IS_OFF}
-                ],
-                "master_item": {"key": MASTER},
-                "trigger_prototypes": [
-                    {
-                        "uuid": _id(f"trigger {severity}"),
-                        "expression": f"min(/{TEMPLATE}/{key},{{#AFTER}})=1 and {has_history}",
-                        "name": "{#CLUSTER}: {#ABOUT} {#SAYS}",
-                        "priority": PRIORITIES[severity],
-                    }
-                ],
-            }
-        ],
-        "master_item": {"key": MASTER},
-        "lld_macro_paths": [
-            {"lld_macro": f"{{#{label.upper()}}}", "path": f"$.labels['{label}']"} for label in LABELS
-        ],
-        "preprocessing": [{"type": "PROMETHEUS_TO_JSON", "parameters": [f'tuchanka_alarm{{severity="{severity}"}}']}],
-    }
-
-
-def _id(name: str) -> str:
-    """Return a stable UUID for a part of the template, so that a new import replaces the older part."""
-    digest = bytearray(uuid.uuid5(NAMESPACE, name).bytes)
-    digest[6] = digest[6] & 0x0F | 0x40  # Zabbix takes random ones alone, by their version
-    return digest.hex()
-
 
 # --- The agent of every machine: it tells the server how the machine is, and how the cluster looks from there
 #

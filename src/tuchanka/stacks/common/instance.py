@@ -2,6 +2,7 @@
 
 import os
 
+from tuchanka.base.connections import HIDE_PASSWORDS
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import REPLICATOR, SPARE_PGPASS, InstancePaths
@@ -14,7 +15,8 @@ from tuchanka.node.postgres import pg_ctl, storage
 from tuchanka.node.postgres.base_backup import base_backup
 from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.dependencies import check_named_extensions
-from tuchanka.services import heartbeat, registry
+from tuchanka.services import exporters, heartbeat, registry
+from tuchanka.services.extensions import CREATE_STATEMENTS_VIEW
 from tuchanka.services.proxy.service import render_lookup
 from tuchanka.services.scram import verifier
 from tuchanka.stacks.common.replication_tls import trust_new_instance
@@ -44,7 +46,7 @@ async def setup(deployment: Deployment, instance: Instance) -> None:
     secrets = deployment.secrets()
     roles = replicator_sql(secrets.replication, paths.replicator)
     roles += handover_of(deployment.topology.cluster_of(instance.home)).render_roles(deployment, instance)
-    await psql(home, instance.port, roles, programs=paths.programs)
+    await psql(home, instance.port, roles + CREATE_STATEMENTS_VIEW, programs=paths.programs)
     for sql in registry.sql(deployment.topology, instance, secrets.services):
         await psql(home, instance.port, sql.statements, database=sql.database, programs=paths.programs)
     await trust_new_instance(deployment, instance)
@@ -58,7 +60,7 @@ async def setup(deployment: Deployment, instance: Instance) -> None:
 def replicator_sql(password: str, role: str = REPLICATOR) -> str:
     """Return the statements that make the role by which standbys replicate, and synchronize slots."""
     return (
-        f"create role {role} with login replication password '{password}';\n"
+        f"{HIDE_PASSWORDS}create role {role} with login replication password '{password}';\n"
         f"grant connect on database postgres to {role};\n"
     )
 
@@ -87,6 +89,7 @@ async def set_passwords(deployment: Deployment, instance: Instance, primary: str
         roles |= {instance.role_prefix + role: secrets.services[secret] for role, secret in of_stack.items()}
     statements = "".join(ALTER.format(role, verifier(password, os.urandom(16))) for role, password in roles.items())
     statements += render_lookup(instance, secrets.services)  # data from the archive may be older than the proxy
+    statements += exporters.CREATE_ROLE if deployment.topology.metrics else ""
     await _commit_locally(machine, instance, statements)
 
 
@@ -98,7 +101,7 @@ async def set_heartbeat_password(deployment: Deployment, instance: Instance, pri
 
 async def _commit_locally(machine: Runner, instance: Instance, statements: str) -> None:
     """Run SQL ``statements`` in one transaction on the machine's primary, without waiting for a standby."""
-    local = f"begin read write;\nset local synchronous_commit = local;\n{statements}commit;\n"
+    local = f"{HIDE_PASSWORDS}begin read write;\nset local synchronous_commit = local;\n{statements}commit;\n"
     await psql(machine, instance.port, local, programs=instance.paths.programs)
 
 

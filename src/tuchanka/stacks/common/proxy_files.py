@@ -30,6 +30,7 @@ from tuchanka.postgres.proxy_settings import (
     list_pool_sizes,
     render_database_entries,
 )
+from tuchanka.services import exporters
 from tuchanka.services.base import LAB_CA, PATRONI_CA_OF, TLS_CERTIFICATE, TLS_KEY
 from tuchanka.services.proxy.service import PACKAGE, UNITS, locate_tls_file
 from tuchanka.services.templating import fill
@@ -89,6 +90,7 @@ def _render_instance(topology: Topology, machine: str, instance: Instance, proxy
         streams={node: node for node in instance.nodes} | {name: name_replica(name) for name in replicas},
         source=str(topology.machine(machine).address),
         lifetime=of_pgbouncer["server_lifetime"],
+        client_limit=int(of_pgbouncer["max_client_conn"]),
     )
     tls = {"certificate_file": TLS_CERTIFICATE, "key_file": TLS_KEY, "ca_file": LAB_CA}
     values = asdict(settings) | {
@@ -116,6 +118,7 @@ def _render_instance(topology: Topology, machine: str, instance: Instance, proxy
         "server_sslmode": find_server_sslmode(instance, proxy),
         "role": LOOKUP_ROLE,
         "check_role": CHECK_ROLE,
+        "metrics_role": exporters.ROLE if topology.metrics else "",
         "control": f"/usr/bin/python3 -IB {CONTROL} {instance.name} {settings.port}",
     }
     templates = {names.find_config("haproxy.cfg"): "haproxy.cfg"}

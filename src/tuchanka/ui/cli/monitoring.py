@@ -25,7 +25,7 @@ from tuchanka.manage.operations.notify import send_test_messages
 from tuchanka.node.postgres.psql import NOT_CONNECTED
 from tuchanka.postgres.jobs import jobs, stuck
 from tuchanka.services.extensions import CRON
-from tuchanka.services.zabbix.service import template
+from tuchanka.services.zabbix.template import template
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster
 from tuchanka.ui.cli.context import Clusters, call_of

@@ -34,6 +34,7 @@ from tuchanka.node.slots.timeouts import RESET_ROLE_DEFAULT
 from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.postgres.logical_slots import list_guard_state
 from tuchanka.postgres.single_server import MARK
+from tuchanka.services import exporters
 from tuchanka.stacks.common import slot_guard
 from tuchanka.stacks.common.own_objects import OWN_SESSION, list_own_roles
 from tuchanka.topology.instance import Instance
@@ -292,7 +293,7 @@ async def _drop_objects(servers: Servers, planned: HandBack) -> None:
         f" where datname = '{instance.paths.heartbeat}'"
         f" and datdba in (select oid from pg_roles where {ours}) \\gexec\n"
         "select format('drop owned by %I', rolname), format('drop role %I', rolname)"
-        f" from pg_roles where {ours} \\gexec\n{RESET_ROLE_DEFAULT}"
+        f" from pg_roles where {ours} \\gexec\n{exporters.DROP_ROLE}{RESET_ROLE_DEFAULT}"
     )
     await psql_long(
         servers.machine(planned.node), instance.port, statements, what="the removal of the cluster's roles"

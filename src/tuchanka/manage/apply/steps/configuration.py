@@ -17,7 +17,7 @@ from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.steps.base import STANDBY_MODE, ClusterStep, Context, Downtime, FileStep, MachineStep
 from tuchanka.manage.operations import up, update
 from tuchanka.node.postgres.psql import psql
-from tuchanka.services import registry
+from tuchanka.services import exporters, registry
 from tuchanka.services.base import Sql
 from tuchanka.services.proxy.service import render_removal
 from tuchanka.topology.types import Cluster, Topology
@@ -217,6 +217,7 @@ def find_new_sql(desired: Topology, applied: Topology, instance: str, passwords:
     ``passwords`` are those of the services' roles.
     """
     new, old = (topology.cluster_with_instance(instance).instance(instance) for topology in (desired, applied))
-    needed = (*registry.sql(desired, new, passwords), Sql("postgres", render_removal(old, new)))
+    removal = render_removal(old, new) + (exporters.DROP_ROLE if applied.metrics and not desired.metrics else "")
+    needed = (*registry.sql(desired, new, passwords), Sql("postgres", removal))
     done = registry.sql(applied, old, defaultdict(str, passwords))  # a removed service has no password any more
     return [sql for sql in needed if sql.statements and sql not in done]

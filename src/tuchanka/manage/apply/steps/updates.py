@@ -19,7 +19,7 @@ from tuchanka.manage.apply.steps.base import ClusterStep, Context, CopyStep, Fil
 from tuchanka.manage.install import machines
 from tuchanka.manage.install.needs import instances_on
 from tuchanka.manage.install.package import render_call
-from tuchanka.manage.install.supplies import meet_requirements
+from tuchanka.manage.install.supplies import carry_hosting_packages, meet_requirements
 from tuchanka.manage.operations import up
 from tuchanka.migrations.servers.old_files import remove_old_files
 from tuchanka.node.postgres import pg_ctl
@@ -172,6 +172,7 @@ class UpdatePrograms(FileStep, MachineStep):
         """
         topology, machine = applied.topology, applied.machine(self.machine)
         await add_packages(topology, machine)
+        await carry_hosting_packages(applied, machine)
         await replace_in_force(machine, topology, self.paths)
         await activate_files(machine, topology, self.paths)
         if any(find_impact(topology, self.machine, path).activation is None for path in self.paths):
