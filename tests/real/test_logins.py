@@ -34,12 +34,12 @@ CONDITIONS = {
     "stock": "",
     "greeting": "echo 'echo Good morning; printf unfinished; echo mail >&2' > /home/admin/.bashrc",
     "requiretty": f"echo 'Defaults requiretty, !use_pty' > {SUDOERS}",
-    "two sessions": f"echo MaxSessions 2 > {SSHD}",
+    "one session": f"echo MaxSessions 1 > {SSHD}",
     "full tmp": "mount -o remount,noexec /tmp; ! cat /dev/zero > /tmp/full",
     "all with bash": f"hostname pg1; {LIVED_IN}",
     "all with tcsh": LIVED_IN,
 }
-COVERED = ("stock", "greeting", "requiretty", "two sessions")
+COVERED = ("stock", "greeting", "requiretty", "one session")
 """Other cases include these conditions; alone they only show which of them has failed."""
 WORDS = ["a b", "'", '"$HOME"', "*", "", "\\", "\\\\n", "line\nbreak", "wow!x", "%s", "ü", "`id`"]
 

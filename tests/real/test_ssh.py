@@ -15,7 +15,7 @@ from tests.real.lab import ProcessWatch, RealLab, wait_for
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, MachineError
 from tuchanka.base.files import File
 from tuchanka.base.waiting import together, truth, wait_until
-from tuchanka.machines import ssh
+from tuchanka.machines import keeper, ssh
 from tuchanka.machines.providers.registry import make
 from tuchanka.machines.ssh import Destination, SshNode
 from tuchanka.topology.load import load
@@ -109,13 +109,7 @@ async def twenty(node: SshNode) -> list[str]:
     return [one.stdout.strip() for one in done]
 
 
-def test_more_commands_than_sshd_takes_at_once_wait_for_each_other(node: SshNode) -> None:
-    assert asyncio.run(twenty(node)) == [str(n) for n in range(20)]
-
-
-@pytest.mark.parametrize("node", ["inside"], indirect=True)
-def test_a_command_that_sshd_gives_no_session_is_begun_again(node: SshNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tuchanka.machines.ssh.SESSIONS", 18)
+def test_more_commands_run_at_once_than_sshd_has_sessions(node: SshNode) -> None:
     assert asyncio.run(twenty(node)) == [str(n) for n in range(20)]
 
 
@@ -130,7 +124,7 @@ def test_a_command_that_begins_after_it_was_killed_does_nothing(node: SshNode, l
     async def work() -> None:
         master = await ssh.connection(node.destination).connected()
         late = f"{master.mark}.late"
-        line = ssh.marked_line(["echo", "I run"], (), late, seconds=5)
+        line = keeper.marked_line(["echo", "I run"], (), late, seconds=5)
         assert lab.execute(NAME, "sh", "-c", line) == "I run"
         assert await master.end([late], seconds=10)
         assert lab.execute(NAME, "sh", "-c", line, status=1) == ""

@@ -22,11 +22,10 @@ from tuchanka.base.waiting import UNLIMITED_S, within
 from tuchanka.machines.login_shell import BECOME, NEEDS_TERMINAL
 from tuchanka.machines.programs import run_now
 from tuchanka.machines.slowness import await_answer, can_wait_for
-from tuchanka.machines.ssh import Destination, Master, SshNode
+from tuchanka.machines.ssh import Destination, Master, SshNode, run_ssh
 
 LOGIN_S = 7
 """For the whole way, unless the user's ``ConnectTimeout`` is longer."""
-PROBE_S = 60
 LOOPBACK = IPv4Address("127.0.0.2")
 """The first address of this host that stands for one behind a server."""
 PATIENCE = 2
@@ -102,7 +101,10 @@ class Server(SshNode):
         self._login_s = login_s
         self._failure, self._failed = "", -math.inf
         self._admitted: Master | None = None
-        self._has_run = False
+
+    def begin_login(self) -> None:
+        """Start the login in the background; ``log_in`` waits for it, and reports a failure."""
+        self._connection.master()
 
     async def log_in(self) -> None:
         """Open the shared SSH connection unless it is open, and verify that it can run commands.
@@ -123,7 +125,7 @@ class Server(SshNode):
             master.close(f"no answer within {self._login_s} s" if master.lives() else NO_SESSION)
             self._failure = master.failure
             if master.ran_nothing and not (SUDO.search(self._failure) or NO_SUDO.search(self._failure)):
-                self._failure = ": ".join([NOT_RUN, *master.output.splitlines()[-1:]])
+                self._failure = ": ".join([NOT_RUN, *master.output.splitlines()])
             if NEEDS_TERMINAL in master.failure and not master.destination.requires_tty:
                 self._connection.destination = replace(master.destination, requires_tty=True)
                 await self.log_in()
@@ -175,9 +177,8 @@ class Server(SshNode):
 
         async def ask(*words: str) -> int:
             argv = ["ssh", "-F", os.devnull, "-S", str(master.socket), "-o", "ProxyCommand=false", *words, self.name]
-            return (await within(self._login_s, self._talk(argv, b""), what=f"port forwarding through {self.name}"))[
-                0
-            ]
+            status, _, _ = await within(self._login_s, run_ssh(argv), what=f"port forwarding through {self.name}")
+            return status
 
         with socket.socket() as probe:
             probe.bind((str(LOOPBACK), 0))
@@ -204,15 +205,10 @@ class Server(SshNode):
     ) -> tuple[int, bytes, bytes]:
         """Log in, with a separate deadline, then run ``argv``; return its exit status, stdout and stderr."""
         await self.log_in()
-        done = await super().execute(argv, stdin, user, timeout)
-        self._has_run = True
-        return done
+        return await super().execute(argv, stdin, user, timeout)
 
     async def _make_command(self, argv: Sequence[str], terminal: str) -> list[str]:
         await self.log_in()
-        # The caller can't repeat the command, so find out first how the server treats a session.
-        if not self._has_run:
-            await self.execute(["true"], b"", None, PROBE_S)
         return await super()._make_command(argv, terminal)
 
 

@@ -4,36 +4,29 @@ import asyncio
 import atexit
 import hashlib
 import itertools
-import math
 import os
 import platform
-import re
-import shlex
 import signal
 import subprocess
 import sys
 import threading
 import time
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from concurrent.futures import Future, InvalidStateError
 from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import cache, partial
 from pathlib import Path
+from queue import Empty, SimpleQueue
+from typing import IO
 
 from tuchanka.base.child_environment import make_environment
 from tuchanka.base.errors import DeadlineExceeded, MachineError, in_words
 from tuchanka.base.memory_file import file_in_memory
-from tuchanka.base.quoting import with_variables
 from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.base.waiting import paced, truth, wait_until
-from tuchanka.machines.login_shell import (
-    FRAMED,
-    SUDO_ON_TERMINAL,
-    give_terminal,
-    is_bare_frame,
-    quote_for_any_shell,
-    unframe,
-)
+from tuchanka.machines import keeper
+from tuchanka.machines.login_shell import SUDO_ON_TERMINAL, give_terminal, quote_for_any_shell
 from tuchanka.machines.providers.machine import Executor, not_ended
 from tuchanka.machines.slowness import sum_timeouts
 
@@ -85,85 +78,22 @@ class Destination:
         return quote_for_any_shell(line_after(self.become)) if self.foreign else line_after(self.become)
 
 
-# --- What SSH runs on a machine: commands with a mark, and the keeper that ends them. Pure
-#
-# Every command has its mark in the environment, which its children inherit: ``LAB.PID.CONNECTION.NUMBER``, after the
-# process here that wants it. The keeper is a shell that lives as long as the connection. It kills what has a mark
-# that it is told, and at the connection's end every command that still runs: sshd would let them go on. A command
-# that sshd starts only after the keeper has looked for it finds a file with its mark, and doesn't begin.
-
-MARK = "TUCHANKA_RUN"
-USERS = "user"
-"""The number of a command that a user started: it ends with its connection, and what it leaves running is spared."""
-ENDED = "/run/tuchanka-ssh"
-"""The folder on the machine with a file for each mark that was ended, for as long as its connection lasts."""
-KEEPER = with_variables(Path(__file__).with_name("keeper.sh").read_text(encoding="utf-8"), variable=MARK, ended=ENDED)
-"""The arguments are what the marks of the connection begin with, and for bash how long it waits for a line.
-
-sshd takes hours to notice a connection that was cut without a word, so an empty line says that we are still there.
-A command that still runs is known by its timeout(1). What one that has ended left running (a database) is spared.
-"""
-
-
-def clean_line(argv: Sequence[str], become: Sequence[str], variables: Mapping[str, str] | None = None) -> str:
-    """Return a shell line that runs ``argv`` in ``/``, with only our default environment and ``variables``.
-
-    ``become`` is the prefix that gains root, such as ``sudo -n``. Every user may enter ``/``.
-    """
-    environment = [f"{name}={value}" for name, value in {**ENVIRONMENT, **(variables or {})}.items()]
-    return "cd / && exec " + shlex.join([*become, "env", "--ignore-environment", *environment, *argv])
-
-
-def marked_line(
-    argv: Sequence[str],
-    become: Sequence[str],
-    mark: str,
-    *,
-    user: str | None = None,
-    seconds: float = 0,
-    terminal: str = "",
-    framed: bool = False,
-) -> str:
-    """Return a shell line that runs ``argv`` as ``user``, and kills it after ``seconds`` (0: never).
-
-    ``become`` is the prefix that gains root. ``mark`` is an ID in the command's environment, by which its processes
-    can be killed. ``terminal`` is its TERM, if any. ``framed`` delimits the output, so that ``unframe`` can strip
-    what the login shell prints.
-    """
-    as_user = ["setpriv", f"--reuid={user}", f"--regid={user}", "--init-groups", "--"] if user else []
-    limit = ["timeout", "--signal=KILL", *(["--foreground"] if terminal else []), f"{seconds:g}"]
-    # A signal that ended the command would end timeout as well, and ssh has no status for that; a shell has.
-    # The umask is set here because sudo and PAM set their own.
-    shell = ["sh", "-c", FRAMED if framed else 'umask 022; [ ! -e "$0" ] && "$@"; exit $?', f"{ENDED}/{mark}"]
-    variables = {MARK: mark, **({"TERM": terminal} if terminal else {})}
-    return clean_line([*shell, *limit, *as_user, *argv], become, variables)
-
-
-# --- Files in memory for what ssh reads and writes
-#
-# The connection's master holds them as well: a pipe wouldn't end with ssh, but with a machine that may be frozen. And
-# what a command is given, a secret perhaps, touches no disk.
-
-
 def read_all(descriptor: int) -> bytes:
-    """Return the whole content of an open file, without moving the offset at which other processes write."""
-    parts = []
-    size = 0
-    while part := os.pread(descriptor, 1 << 20, size):
-        parts.append(part)
-        size += len(part)
-    return b"".join(parts)
+    """Return the whole content of a file in memory, without moving the offset at which other processes write."""
+    return os.pread(descriptor, os.fstat(descriptor).st_size, 0)
 
 
-# --- One connection to a machine: an ``ssh -M`` that the others go through, with the machine's keeper as its session
+# --- One connection to a machine: an ``ssh -M`` with the machine's keeper as its session
 
 CONNECTIONS = itertools.count()  # of this process's connections
 CONNECT_S = 5
 SILENCE_S = 3
 SIGN_OF_LIFE_S = 1.0
+EXIT_S = 1.0
+"""For ssh to exit after the keeper; other sessions keep ssh running."""
 # For the whole way: bastions, keys, the login.
 LOGIN_S = 15.0
-LOST = 255  # ssh's status where the command has none; or the command's own
+LOST = 255  # ssh's status where the keeper has none
 # What a user's configuration may ask for, and none of our connections does.
 PLAIN = ("LogLevel=ERROR", "ControlPersist=no", "RemoteCommand=none", "ClearAllForwardings=yes", "ForwardX11=no")
 
@@ -184,12 +114,8 @@ def _uptime() -> float:
 class Master:
     """A connection, begun when this is made. It ends with this process, however that ends."""
 
-    def __init__(self, destination: Destination, owner: str, *, spare: bool = False) -> None:
-        """Start an SSH master process; ``owner`` is the prefix of the IDs (marks) of its remote commands.
-
-        Its first session is the keeper, a remote shell that kills abandoned commands. A ``spare`` connection has no
-        keeper, so that this session is free for a command.
-        """
+    def __init__(self, destination: Destination, owner: str) -> None:
+        """Start an SSH master process, with the keeper; ``owner`` is the prefix of the marks of its commands."""
         self.destination = destination
         number = next(CONNECTIONS)
         self.mark = f"{owner}.{number}"
@@ -197,55 +123,99 @@ class Master:
         self.socket.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         self.socket.unlink(missing_ok=True)  # of a process that had the same PID
         self._questions = itertools.count()
-        self.failure = self.output = ""
+        self.failure = ""
+        self.output = ""
+        """The last line that the login has printed, other than the keeper's answers."""
         self.ran_nothing = False
         """Once it is closed: ssh had logged in, and the session had ended by itself."""
-        self._ended = threading.Event()
+        self._requests: SimpleQueue[bytes | None] = SimpleQueue()
+        self._awaited: dict[str, tuple[dict[str, list[bytes]], Future[keeper.Answer | None]]] = {}
+        self._closed = self._is_deaf = False
         self._files = ExitStack()
-        self._answers, self._errors = (self._files.enter_context(file_in_memory()) for _ in range(2))
-        shell, *patience = ("bash", str(destination.patience_s)) if destination.patience_s else ("sh",)
-        keeper = destination.login_line(partial(clean_line, [shell, "-c", KEEPER, "keeper", self.mark, *patience]))
+        self._errors = self._files.enter_context(file_in_memory())  # a bastion's ssh may outlast the connection
+        patience = [str(destination.patience_s)] if destination.patience_s else []
+        shell = ["bash", "--norc", "-c", keeper.KEEPER, "keeper", self.mark, *patience]
         limits = f"ConnectTimeout={round(paced(CONNECT_S))}", f"ServerAliveCountMax={round(paced(SILENCE_S))}"
         self.began = time.monotonic()
-        self._last_sign = _uptime() if patience and not spare else math.inf
+        self._last_sign = _uptime()
         self._process = subprocess.Popen(
             [
                 *("setpriv", "--pdeathsig", "TERM", "--", *destination.enter),
                 *(*destination.ssh, "-M", "-S", str(self.socket), "-T"),
                 *ssh_options(*UNATTENDED, *(destination.limits or limits)),
-                *(("-N", destination.host) if spare else (destination.host, keeper)),
+                *(destination.host, destination.login_line(partial(keeper.clean_line, shell))),
             ],
             stdin=subprocess.PIPE,
-            stdout=self._answers,
+            stdout=subprocess.PIPE,
             stderr=self._errors,
             # The user's own: an agent may have the key. SSH asks for no password, not for a bastion either.
             env=make_environment(SSH_ASKPASS_REQUIRE="never"),
             # No terminal, and no Ctrl-C from there: who is interrupted still has commands to end.
             start_new_session=True,
         )
-        assert self._process.stdin is not None  # noqa: S101 - it was asked for
-        self._pipe = self._process.stdin
-        self._closed = False
-        if patience and not spare:
-            threading.Thread(target=self._give_signs_of_life, args=[os.dup(self._pipe.fileno())], daemon=True).start()
+        threading.Thread(target=self._send, args=[self._process.stdin], daemon=True).start()
+        threading.Thread(target=self._receive, args=[self._process.stdout], daemon=True).start()
 
-    def _give_signs_of_life(self, descriptor: int) -> None:
-        """Write keepalive newlines to ssh's stdin (``descriptor``) until the connection ends or has timed out.
+    def _send(self, pipe: IO[bytes]) -> None:
+        """Write the requests, or else signs of life, until the connection ends or has timed out.
 
         This runs in a thread, because no event loop runs while the user is reading a prompt.
         """
-        with suppress(BrokenPipeError), os.fdopen(descriptor, "wb", buffering=0) as pipe:
-            while not self._ended.wait(SIGN_OF_LIFE_S) and not self._has_lapsed():
+        with suppress(BrokenPipeError), pipe:
+            while (request := self._take_request()) is not None and not self._has_lapsed():
                 self._last_sign = _uptime()
-                pipe.write(b"\n")
+                pipe.write(request)
+                pipe.flush()
+
+    def _take_request(self) -> bytes | None:
+        try:
+            return self._requests.get(timeout=SIGN_OF_LIFE_S if self.destination.patience_s else None)
+        except Empty:
+            return keeper.SIGN_OF_LIFE
+
+    def _receive(self, pipe: IO[bytes]) -> None:
+        """Pass each answer to its caller, in any thread, until the keeper or the connection ends."""
+        with pipe:
+            for line in pipe:
+                mark, field, value = keeper.split_line(line)
+                if awaited := self._awaited.get(mark):
+                    awaited[0].setdefault(field, []).append(value)
+                    if field == "done":
+                        with suppress(InvalidStateError):  # its caller was cancelled
+                            awaited[1].set_result(awaited[0])
+                elif line.strip() and not mark.startswith(self.mark):
+                    self.output = line.decode(errors="replace").strip()
+        with suppress(subprocess.TimeoutExpired):
+            self._process.wait(EXIT_S)
+        self._give_up()
+
+    def _give_up(self) -> None:
+        """Tell all callers, also later ones, that there will be no answer."""
+        self._is_deaf = True
+        for _, future in self._awaited.copy().values():
+            with suppress(InvalidStateError):  # it is answered or cancelled
+                future.set_result(None)
+
+    async def ask(self, mark: str, request: bytes) -> keeper.Answer | None:
+        """Send a request to the keeper; return its answer with this mark, or ``None`` if the connection ends."""
+        future = Future[keeper.Answer | None]()
+        self._awaited[mark] = {}, future
+        try:
+            if not self.lives():
+                return None
+            self._requests.put(request)
+            return await asyncio.wrap_future(future)
+        finally:
+            del self._awaited[mark]
 
     def _has_lapsed(self) -> bool:
-        """Say whether we sent no keepalive for so long, as in a suspension, that the remote shell may have quit."""
-        return _uptime() - self._last_sign > self.destination.patience_s - SIGN_OF_LIFE_S
+        """Say whether we sent nothing for so long, as in a suspension, that the keeper may have quit."""
+        patience_s = self.destination.patience_s
+        return bool(patience_s) and _uptime() - self._last_sign > patience_s - SIGN_OF_LIFE_S
 
     def lives(self) -> bool:
         """Say whether the SSH master process is connected or still connecting, and has not timed out."""
-        return self._process.poll() is None and not self._has_lapsed()
+        return not self._is_deaf and self._process.poll() is None and not self._has_lapsed()
 
     async def ready(self) -> None:
         """Wait until the SSH master has logged in and opened its control socket; close it if that fails.
@@ -274,25 +244,18 @@ class Master:
     async def end(self, marks: Iterable[str], *, seconds: float) -> bool:
         """Kill the remote processes tagged with these ``marks``; say whether that was confirmed in ``seconds``.
 
-        A mark is a command's ID in its environment. The keeper, a remote shell that lasts as long as the connection,
-        does the killing. Without marks, this only tests that the keeper answers.
+        Without marks, this only tests that the keeper answers.
         """
-        # It takes one mark after the other, and nothing has the last one.
-        last = f"{self.mark}.question.{next(self._questions)}"
 
-        def answered() -> bool:
-            return not self._closed and f"{last}\n".encode() in read_all(self._answers)
+        async def confirm(verb: str, target: str = "") -> bool:
+            question = f"{self.mark}.question.{next(self._questions)}"
+            return await self.ask(question, keeper.encode_request(verb, question, target)) is not None
 
-        if self._closed:
-            return False
-        # ssh may still take the question, and then find out that the machine says nothing any more.
-        settled = truth(lambda: answered() or self._closed or not self.lives())
         try:
-            os.write(self._pipe.fileno(), "".join(f"{mark}\n" for mark in (*marks, last)).encode())
-            await wait_until(settled, deadline_s=seconds, interval_s=0.01, what="the keeper's answer")
-        except BrokenPipeError, DeadlineExceeded:
+            async with asyncio.timeout(paced(seconds)):
+                return all(await asyncio.gather(confirm("ping"), *(confirm("end", mark) for mark in marks)))
+        except TimeoutError:
             return False
-        return answered()
 
     def close(self, why: str = "closed") -> None:
         """Kill the SSH connection with its sessions, and record ssh's error, or else ``why``; safe to repeat."""
@@ -300,21 +263,20 @@ class Master:
             return
         self.ran_nothing = self._process.poll() not in {None, LOST} and self._process.returncode >= 0
         if self._process.poll() is None:
-            os.killpg(self._process.pid, signal.SIGKILL)
+            with suppress(ProcessLookupError):  # the receiving thread has reaped it meanwhile
+                os.killpg(self._process.pid, signal.SIGKILL)
             self._process.wait()
         self._closed = True
-        self._ended.set()
-        self._pipe.close()
+        self._requests.put(None)
         self.failure = read_all(self._errors).decode(errors="replace").strip() or why
-        self.output = read_all(self._answers).decode(errors="replace").strip()
+        self._give_up()
         self._files.close()
         self.socket.unlink(missing_ok=True)
 
 
-# --- What all objects of this process share of a machine: its connection, and who may use it when
+# --- What all objects of this process share of a machine: its connection
 
 COMMANDS = itertools.count()  # of this process's commands
-SESSIONS = 8  # sshd permits ten for each connection (MaxSessions), and the keeper is one
 # For killing a command that is over its deadline, or cancelled; after that it is done before the next one.
 KILL_S = 0.7
 END_S = 5.0
@@ -332,10 +294,6 @@ class Connection:
         """What the marks of all our commands on this machine begin with."""
         self._master: Master | None = None
         self._connecting = threading.Lock()  # calls of the API run in several threads
-        self._sessions = 0
-        self.crowded = False
-        """sshd permits too few sessions (``MaxSessions``), so each command has a connection to itself."""
-        self._spares: list[Master] = []  # the idle ones
         self._unended: set[str] = set()  # marks of commands that no caller awaits, and that may still run
 
     def master(self) -> Master:
@@ -363,67 +321,21 @@ class Connection:
         return master
 
     @asynccontextmanager
-    async def session(self, seconds: float) -> AsyncIterator[tuple[Master, str]]:
-        """Reserve an SSH session; yield the connection and a unique ID (mark) with which to tag one command.
-
-        If the block raises, the remote processes with that mark are killed.
-
-        Raises:
-            MachineError: the machine can't be reached.
-            DeadlineExceeded: other commands took all sessions for so many seconds.
-        """
-
-        async def has_room() -> bool:
-            if self._sessions < SESSIONS:
-                self._sessions += 1
-                return True
-            return False
-
-        await wait_until(
-            has_room, deadline_s=seconds, interval_s=0.02, what=f"a free session on {self.destination.name}"
-        )
-        try:
-            master = await self.connected()
-            mark = f"{master.mark}.{next(COMMANDS)}"
-            try:
-                yield master, mark
-            except BaseException:
-                self._unended.add(mark)
-                if await asyncio.shield(master.end([mark], seconds=KILL_S)):
-                    self._unended.discard(mark)
-                raise
-        finally:
-            self._sessions -= 1
-
-    def note_refusal(self) -> None:
-        """Note that sshd refused a session; on a user's server, give each command its own connection from now on.
-
-        If many commands are running, nothing changes, since a short wait is enough.
-        """
-        self.crowded |= self.destination.foreign and self._sessions <= SESSIONS // 2
-
-    @asynccontextmanager
-    async def carrier(self, master: Master) -> AsyncIterator[Master]:
-        """Yield the SSH connection for one session: ``master``, or a spare one if sshd permits too few sessions.
+    async def mark_command(self) -> AsyncIterator[tuple[Master, str]]:
+        """Yield the connection, and the mark for one command; if the block raises, kill the processes with that mark.
 
         Raises:
             MachineError: the machine can't be reached.
         """
-        if not self.crowded:
-            yield master
-            return
-        spare = self._spares.pop(0) if self._spares else None
-        if spare is None or not spare.lives():
-            if spare:
-                spare.close()
-            spare = Master(self.destination, master.mark, spare=True)
+        master = await self.connected()
+        mark = f"{master.mark}.{next(COMMANDS)}"
         try:
-            await spare.ready()
-            yield spare
+            yield master, mark
         except BaseException:
-            spare.close()
+            self._unended.add(mark)
+            if await asyncio.shield(master.end([mark], seconds=KILL_S)):
+                self._unended.discard(mark)
             raise
-        self._spares.append(spare)
 
     def is_established(self) -> bool:
         """Say whether sshd has accepted the login, and still answers ssh's keepalive messages."""
@@ -436,8 +348,6 @@ class Connection:
 
     def close(self) -> None:
         """End the connection at once; safe to repeat."""
-        while self._spares:
-            self._spares.pop().close()
         if self._master:
             self._master.close()
             self._master = None
@@ -454,16 +364,40 @@ def connection(destination: Destination) -> Connection:
 # --- A machine that takes commands and files by SSH
 
 BOOT_S = 60.0
-# sshd counts a session for a moment after its end, and refuses one that is too many. Then ssh tries to connect by
-# itself, which fails, see ``_client``: that command has not begun. How it words the failure depends on who is faster.
-NO_SESSION = re.compile(
-    rb"mux_client_request_session: session request failed: .*\s*"
-    rb"((kex_exchange_identification: |banner exchange: |Connection (closed|reset) ).*\s*)*"
-)
-AGAIN_S = 0.05
 FOR_LOGIN = ("HOME", "PATH", "SSH_AUTH_SOCK", "KRB5CCNAME")
 """The variables that ssh needs to log in by itself."""
 UNFRAME = Path(__file__).with_name("unframe.py")
+
+
+def _render_session(master: Master, mark: str, marked: Callable[..., str], terminal: str = "") -> list[str]:
+    """Return the local command that runs a ``marked_line`` in an SSH session of its own, with this TERM, if any."""
+    destination = master.destination
+    framed = destination.foreign and not terminal
+    # If sshd refuses a further session (MaxSessions), ssh logs in by itself, and the frame hides its complaint.
+    alone = destination.limits if destination.foreign else ("ProxyCommand=false",)
+    command = [
+        *("env", *(f"{name}={os.environ[name]}" for name in FOR_LOGIN if name in os.environ)),
+        *(*destination.ssh, "-S", str(master.socket), *ssh_options(*UNATTENDED, "ControlMaster=no", *alone)),
+        *("-t" if terminal else "-T", destination.host),
+        destination.login_line(partial(marked, terminal=terminal, framed=framed), has_terminal=bool(terminal)),
+    ]
+    return [sys.executable, "-IS", str(UNFRAME), mark, *command] if framed else command
+
+
+async def run_ssh(argv: Sequence[str], stdin: bytes = b"") -> tuple[int, bytes, bytes]:
+    """Run a local ssh command, and return its status, stdout and stderr; kill it if cancelled."""
+    # The connection's master holds these files as well: a pipe would end only with a machine that may be frozen.
+    with file_in_memory(stdin) as given, file_in_memory() as output, file_in_memory() as errors:
+        process = await asyncio.create_subprocess_exec(
+            *argv, stdin=given, stdout=output, stderr=errors, env=ENVIRONMENT
+        )
+        try:
+            status = await process.wait()
+        finally:
+            if process.returncode is None:
+                process.kill()
+                await process.wait()
+        return status, read_all(output), read_all(errors)
 
 
 class SshNode(Executor):
@@ -478,64 +412,33 @@ class SshNode(Executor):
         self.name = destination.name
         self.destination = destination
         self._connection = connection(destination)
-        self._noisy = False  # the login has added text to the output of the last command
 
     async def execute(
         self, argv: Sequence[str], stdin: bytes, user: str | None, timeout: float
     ) -> tuple[int, bytes, bytes]:
         """Run ``argv`` over SSH, as ``user`` if given, and return its exit status, stdout and stderr.
 
-        A session that sshd refuses is retried. A timeout kills the command. That and a lost connection raise.
+        A timeout kills the command. That and a lost connection raise.
         """
         limit = paced(timeout)
         try:
-            async with asyncio.timeout(limit), self._connection.session(timeout) as (master, mark):
+            async with asyncio.timeout(limit), self._connection.mark_command() as (master, mark):
                 # Here it ends first, unless the machine has lost sight of us.
-                framed = master.destination.foreign
-                line = master.destination.login_line(
-                    partial(marked_line, argv, mark=mark, user=user, seconds=limit + 1, framed=framed)
-                )
-                done = await self._send(master, line, stdin)
-                while NO_SESSION.fullmatch(done[2]) and await master.end((), seconds=timeout):
-                    self._connection.note_refusal()
-                    await asyncio.sleep(AGAIN_S)
-                    done = await self._send(master, line, stdin)
-                if done[0] == LOST and not await master.end((), seconds=timeout):
-                    raise master.lost(in_words(argv))
-                if not framed:
+                marked = partial(keeper.marked_line, argv, mark=mark, user=user, seconds=limit + 1)
+                if len(stdin) > keeper.MOST_INPUT_BYTES:
+                    done = await run_ssh(_render_session(master, mark, marked), stdin)
+                    if done[0] == LOST and not await master.end((), seconds=timeout):
+                        raise master.lost(in_words(argv))
                     return done
-                self._noisy = not is_bare_frame(mark, done[1])
-                return unframe(mark, *done)
+                answer = await master.ask(mark, keeper.encode_request("run", mark, marked(()), stdin))
+                if answer is None:
+                    raise master.lost(in_words(argv))
+                if result := keeper.decode_result(answer):
+                    return result
+                what = f"the input or the output of {in_words(argv)!r} was cut off"
+                raise MachineError(what, where=self.name, hint="check the machine's free memory, and its coreutils")
         except TimeoutError as error:
             raise not_ended(self.name, argv, limit) from error
-
-    async def _send(self, master: Master, line: str, stdin: bytes) -> tuple[int, bytes, bytes]:
-        """Run a shell line over SSH; return its status, stdout and stderr, or raise if a spare connection dies."""
-        async with self._connection.carrier(master) as carrier:
-            done = await self._talk([*self._client(carrier), "-T", self.name, line], stdin)
-            if done[0] == LOST and carrier is not master and not carrier.lives():
-                raise carrier.lost("a command")
-            return done
-
-    def _client(self, master: Master) -> list[str]:
-        """Return the start of an ssh command that can connect only through the control socket of ``master``."""
-        # Without a session of its master ssh would connect by itself.
-        alone = ssh_options(*PLAIN, "ControlMaster=no", "ProxyCommand=false")
-        return ["ssh", "-F", str(self.destination.config), "-S", str(master.socket), *alone]
-
-    async def _talk(self, argv: Sequence[str], stdin: bytes) -> tuple[int, bytes, bytes]:
-        """Run the local ssh command ``argv``, and return its status, stdout and stderr; kill it if cancelled."""
-        with file_in_memory(stdin) as given, file_in_memory() as output, file_in_memory() as errors:
-            process = await asyncio.create_subprocess_exec(
-                *argv, stdin=given, stdout=output, stderr=errors, env=ENVIRONMENT
-            )
-            try:
-                status = await process.wait()
-            finally:
-                if process.returncode is None:
-                    process.kill()
-                    await process.wait()
-            return status, read_all(output), read_all(errors)
 
     async def command(self, argv: Sequence[str]) -> list[str]:
         """Return the local ssh command line that runs ``argv`` on the machine; it works while this process lives."""
@@ -549,15 +452,8 @@ class SshNode(Executor):
     async def _make_command(self, argv: Sequence[str], terminal: str) -> list[str]:
         """Return the ssh command line; ``terminal`` is the remote program's TERM, or empty for no terminal."""
         master = await self._connection.connected()
-        destination, mark, framed = master.destination, f"{master.mark}.{USERS}", self._noisy and not terminal
-        marked = partial(marked_line, argv, mark=mark, terminal=terminal, framed=framed)
-        line, mode = destination.login_line(marked, has_terminal=bool(terminal)), "-t" if terminal else "-T"
-        command = [*self._client(master), mode, self.name, line]
-        if self._connection.crowded:
-            login_variables = [f"{name}={os.environ[name]}" for name in FOR_LOGIN if name in os.environ]
-            options = ssh_options(*UNATTENDED, *destination.limits, "ControlPath=none")
-            command = ["env", *login_variables, *destination.ssh, *options, mode, destination.host, line]
-        return [sys.executable, "-IS", str(UNFRAME), mark, *command] if framed else command
+        mark = f"{master.mark}.{keeper.USERS}"
+        return _render_session(master, mark, partial(keeper.marked_line, argv, mark=mark), terminal)
 
     async def is_alive(self) -> bool:
         """Say whether its sshd responds."""

@@ -1,6 +1,6 @@
 """A program that runs ssh, and passes on only the output of the framed command: ``unframe.py MARK COMMAND...``.
 
-It is the streaming form of ``login_shell.unframe``, and imports nothing of tuchanka in order to start quickly.
+The frame is ``keeper.FRAMED``. This program imports nothing of tuchanka, to start quickly.
 """
 
 import os

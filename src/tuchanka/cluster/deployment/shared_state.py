@@ -17,9 +17,9 @@ from tuchanka.base.waiting import apart
 from tuchanka.cluster.deployment import state_copy
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.majority import Version, deployment_of, to_fetch, version_in
+from tuchanka.machines.keeper import ENDED
 from tuchanka.machines.providers.machine import GET_S
 from tuchanka.machines.servers import Server, server
-from tuchanka.machines.ssh import ENDED
 from tuchanka.topology.types import Topology
 
 HOME = "/var/lib/tuchanka"

@@ -18,7 +18,7 @@ from tuchanka.cluster.deployment.record import REPLACED
 from tuchanka.cluster.deployment.shared_state import HOME as STATE_HOME
 from tuchanka.cluster.deployment.system import system_files
 from tuchanka.machines.base import Node
-from tuchanka.machines.ssh import ENDED
+from tuchanka.machines.keeper import ENDED
 from tuchanka.machines.systems import system_of
 from tuchanka.machines.systems.system import UNITS
 from tuchanka.manage.install.firewall import open_ports

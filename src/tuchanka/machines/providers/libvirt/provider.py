@@ -130,7 +130,7 @@ class LibvirtProvider(LabProvider):
     async def tidy(self) -> None:
         """Start the lab's libvirt again, if it was killed and machines run on without it.
 
-        What a killed command has left running in them ends with its connection: see ``ssh.KEEPER``.
+        What a killed command has left running in them ends with its connection: see ``machines.keeper``.
         """
         if any([await self.machine(machine.name).power_state() == "on" for machine in self.topology.machines]):
             await hypervisor.ensure(self.paths)

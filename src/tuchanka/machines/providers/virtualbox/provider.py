@@ -228,7 +228,7 @@ class VirtualBoxProvider(LabProvider):
         return name
 
     async def tidy(self) -> None:
-        """Do nothing: a killed command's processes in the VMs end with its SSH connection (``ssh.KEEPER``)."""
+        """Do nothing: a killed command's processes in the VMs end with its SSH connection (``machines.keeper``)."""
 
     def machine(self, name: str) -> VirtualBoxMachine:
         """Return the machine called ``name``."""
