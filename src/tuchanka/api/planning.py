@@ -21,6 +21,8 @@ from tuchanka.base.errors import DeploymentError, Problem, TuchankaError
 from tuchanka.cluster.consent import Loss
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.servers import folder_of
+from tuchanka.cluster.deployment.shared_state import server_of
 from tuchanka.cluster.logical_slots import find_slot_losses
 from tuchanka.cluster.state_store.journal import read_journal
 from tuchanka.manage.adopt.apply import plan_adopted
@@ -126,6 +128,9 @@ def prepare_change(call: Call, topology: Topology) -> None:
         TopologyError: the topology is new and has an error.
     """
     if topology.on_servers:  # only the file says how to reach them
+        if folder_of(topology).exists:  # the validation takes as long as a login
+            for machine in (machine for machine in topology.machines if machine not in topology.replicas):
+                server_of(topology, machine.name).begin_login()
         borrow_files(call)
         refuse_errors(call, topology, existing=False, is_change=True)
         return

@@ -107,8 +107,10 @@ async def _plan_clusters(
     topology, releases = await identify_systems(deployment.at(topology))
     sources = await read_sources(deployment.at(topology), changes.list_existing_instances(deployment))
     topology = with_inheritance(topology, sources.records)
-    topology, sizings = await size_instances(deployment.at(topology), changes.list_existing_instances(deployment))
-    watchdogs = await rate_watchdogs(deployment.at(topology))
+    (topology, sizings), watchdogs = await both(
+        size_instances(deployment.at(topology), changes.list_existing_instances(deployment)),
+        rate_watchdogs(deployment.at(topology)),
+    )
     needed = rules.find_needed_factors(topology, watchdogs, read_record(deployment.path).applied)
     running = {
         cluster.name: cluster.reset_factor

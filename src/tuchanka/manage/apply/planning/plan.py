@@ -85,11 +85,24 @@ async def _complete_plan(
     plan: Plan,
 ) -> Plan:
     """Return the plan with what takes further questions to the machines: obstacles, migrations and requirements."""
-    plan = await _add_obstacles(deployment, topology, earlier, observed, plan)
+    desired, stable = with_topology(deployment, topology), narrow_to_stable_part(topology, earlier)
+    (plan, alone), ((migrations, unmigrated), (lacks, unchecked)) = await both(
+        both(_add_obstacles(deployment, topology, earlier, observed, plan), _find_alone(deployment, plan.primaries)),
+        both(
+            _find_migrations(deployment, observed, plan),
+            find_lacks(desired, stable, observed, {*plan.new, *plan.idle}),
+        ),
+    )
     plan = _add_reverts(deployment, topology, plan)
-    plan = await _add_migrations(deployment, observed, plan)
-    plan = await _add_lacks(with_topology(deployment, topology), earlier, observed, plan)
-    return await _add_lone_pairs(deployment, plan, is_replacing_node=bool(find_replacement(topology, earlier)))
+    lone_warnings = () if find_replacement(topology, earlier) else map(_warn_of_lone_pair, alone)
+    return replace(
+        plan,
+        migrations=migrations,
+        alone=alone,
+        differences=(*plan.differences, *lacks),
+        unseen=(*plan.unseen, *unmigrated, *unchecked),
+        warnings=(*plan.warnings, *warn_of_older_nodes(plan, deployment.topology), *lone_warnings),
+    )
 
 
 async def _add_obstacles(
@@ -128,30 +141,11 @@ def _add_reverts(deployment: Deployment, topology: Topology, plan: Plan) -> Plan
     return replace(plan, warnings=(*plan.warnings, *warnings))
 
 
-async def _add_lacks(
-    desired: Deployment, earlier: Sequence[Topology], observed: Mapping[str, Observed], plan: Plan
-) -> Plan:
-    """Return the plan with the requirements, data and certificates that the observed machines lack.
-
-    Only members of the ``earlier`` topologies are examined. What can't be examined is added as ``unseen``.
-    """
-    stable = narrow_to_stable_part(desired.topology, earlier)
-    lacks, unseen = await find_lacks(desired, stable, observed, {*plan.new, *plan.idle})
-    return replace(plan, differences=(*plan.differences, *lacks), unseen=(*plan.unseen, *unseen))
-
-
-async def _add_lone_pairs(deployment: Deployment, plan: Plan, *, is_replacing_node: bool) -> Plan:
-    """Return the plan with the clusters whose synchronous primary runs without its only standby (``alone``).
-
-    Each gets a warning, unless a node is being replaced.
-    """
-    alone, warnings = await _find_alone(deployment, plan.primaries), [*plan.warnings]
-    if not is_replacing_node:
-        what = "is running alone, so apply only updates programs and timeouts on the machines that it can reach"
-        for name in alone:
-            hint = f"run 'tuchanka restore {name}', and then apply again; for a lost node, see docs/emergencies.md"
-            warnings.append(Problem(name, what, hint, "warning"))
-    return replace(plan, alone=alone, warnings=tuple(warnings))
+def _warn_of_lone_pair(cluster: str) -> Problem:
+    """Return the warning about a cluster whose synchronous primary runs without its only standby."""
+    what = "is running alone, so apply only updates programs and timeouts on the machines that it can reach"
+    hint = f"run 'tuchanka restore {cluster}', and then apply again; for a lost node, see docs/emergencies.md"
+    return Problem(cluster, what, hint, "warning")
 
 
 async def _find_alone(deployment: Deployment, primaries: Collection[str]) -> tuple[str, ...]:
@@ -170,9 +164,11 @@ async def _find_alone(deployment: Deployment, primaries: Collection[str]) -> tup
     return tuple(alone)
 
 
-async def _add_migrations(deployment: Deployment, observed: Mapping[str, Observed], plan: Plan) -> Plan:
-    """Return the plan with the migrations that each existing cluster has not completed, if all its nodes answer."""
-    migrations, unseen = list[tuple[str, Migration]](), [*plan.unseen]
+async def _find_migrations(
+    deployment: Deployment, observed: Mapping[str, Observed], plan: Plan
+) -> tuple[tuple[tuple[str, Migration], ...], list[Unseen]]:
+    """Return the open migrations of each existing cluster whose nodes all answer, and what could not be checked."""
+    migrations, unseen = list[tuple[str, Migration]](), list[Unseen]()
     for cluster in deployment.topology.clusters:
         if cluster.name not in {*plan.new, *plan.idle} and all(node.name in observed for node in cluster.nodes):
             try:
@@ -180,8 +176,7 @@ async def _add_migrations(deployment: Deployment, observed: Mapping[str, Observe
                 migrations += ((cluster.name, migration) for migration in open_migrations)
             except (MachineError, DeadlineExceeded) as error:
                 unseen.append(Unseen(cluster.name, f"the migrations of {cluster.name}: {error}"))
-    warnings = (*plan.warnings, *warn_of_older_nodes(plan, deployment.topology))
-    return replace(plan, migrations=tuple(migrations), unseen=tuple(unseen), warnings=warnings)
+    return tuple(migrations), unseen
 
 
 def _list_uncreated_clusters(deployment: Deployment, topology: Topology) -> tuple[tuple[str, ...], tuple[str, ...]]:
