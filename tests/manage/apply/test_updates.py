@@ -17,6 +17,7 @@ from tuchanka.cluster.contract.configuration import ChangeImpact
 from tuchanka.cluster.deployment.record import STAMP, digest
 from tuchanka.cluster.deployment.revision import REVISION, Stamp, parse_stamp
 from tuchanka.manage.apply import words
+from tuchanka.manage.apply.ordering.files import find_outdated_paths
 from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.compare import (
     WantedSettings,
@@ -30,6 +31,7 @@ from tuchanka.manage.apply.planning.server import Line, Server, Setting
 from tuchanka.manage.apply.planning.wanted import find_impact, render_wanted
 from tuchanka.manage.apply.steps.base import Work
 from tuchanka.migrations.servers.migration import Migration
+from tuchanka.services import monitor
 from tuchanka.stacks.pacemaker.render.helpers import AGENT, WATCH
 from tuchanka.topology.load import load, parse
 from tuchanka.topology.types import Topology
@@ -266,3 +268,9 @@ def test_the_only_node_of_a_first_pair_is_updated_without_a_pause(bare: tuple[st
 def test_a_first_pair_is_updated_before_its_topology_changes():
     with raises_code(DeploymentError, "older-version", "unchanged topology"):
         decide_steps(plan_pair(FIRST_PAIRS), PAIR, replace(PAIR, profile="fast"))
+
+
+def test_a_program_gets_its_settings_with_its_update_although_the_topology_changes_them_later():
+    paths = (monitor.SETTINGS, "/etc/hosts")
+    files = [Difference("pg1", "file", path, "version", "nothing", asked=True, outdated=True) for path in paths]
+    assert find_outdated_paths(Plan(asked={"pg1": paths}), files) == {"pg1": (monitor.SETTINGS,)}

@@ -1,7 +1,9 @@
 """Selects the files that a change writes on each machine, and what it takes to activate each. Pure."""
 
+import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
+from itertools import filterfalse
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.configuration import ChangeImpact, configuration_of
@@ -22,6 +24,7 @@ from tuchanka.topology.types import Topology
 type Files = Mapping[str, Mapping[str, ChangeImpact]]
 """Machine → path → what it takes to activate that file."""
 
+OWN_SETTINGS = re.compile(r"/etc/tuchanka/.*\.json")
 SERVICE_KEYS = frozenset({"members", "services", "proxy", "machine", "repository", "replicas"})
 """The kinds of keys whose change may give a machine other services."""
 
@@ -92,16 +95,17 @@ def find_outdated_paths(plan: Plan, taken: Iterable[Difference]) -> dict[str, tu
     """Return machine → the files to rewrite only because another version of tuchanka has written them.
 
     ``taken`` are the differences that ``apply`` corrects. Files that an interrupted update has not activated are
-    included. PostgreSQL's files, and those that the topology or a migration changes, are not.
+    included. PostgreSQL's files, and those that the topology or a migration changes, are not. The settings of
+    tuchanka's own programs are written twice instead, because a new program may be unable to read the old file.
     """
     outdated = {machine: [*paths] for machine, paths in plan.unfinished.items()}
     for difference in taken:
         if difference.outdated and difference.kind in {"file", "programs"} and not difference.instance:
             outdated.setdefault(difference.where, []).extend(difference.paths or [difference.subject])
     migrated = {path for _, migration in plan.migrations for path in migration.paths}
+    later = {machine: {*filterfalse(OWN_SETTINGS.fullmatch, paths)} for machine, paths in plan.asked.items()}
     return {
-        machine: tuple(sorted({*paths} - migrated - {*plan.asked.get(machine, ())}))
-        for machine, paths in outdated.items()
+        machine: tuple(sorted({*paths} - migrated - later.get(machine, set()))) for machine, paths in outdated.items()
     }
 
 
