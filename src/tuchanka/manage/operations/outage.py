@@ -245,7 +245,7 @@ def measure_gap(events: Iterable[Event], since: float, until: float, counted: Co
         ),
         acknowledged=len(acknowledged),
         lost=length(find_lost(to_ranges(acknowledged), counted.ranges)),
-        indeterminate=sum(1 for write in writes if write.outcome == "indeterminate"),
+        indeterminate=sum(1 for write in writes if write.outcome == "indeterminate" and write.t >= since),
         warned=sum(1 for write in writes if write.outcome == "warned"),
     )
     beats = [(write.due, write.due) for write in writes]
