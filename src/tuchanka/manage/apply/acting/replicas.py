@@ -28,7 +28,7 @@ from tuchanka.node.replica import files
 from tuchanka.node.replica.server import drain_server, is_outdated, observe_server, read_control_file, stop_server
 from tuchanka.postgres.config import APPLY_NONLOCAL_BIND
 from tuchanka.postgres.replica_files import make_replica_settings
-from tuchanka.services import observer
+from tuchanka.services import observer, registry
 from tuchanka.services.replicas import describe_copy, view_as_node
 
 
@@ -71,7 +71,8 @@ async def _update_replica(deployment: Lab | Servers, name: str, note: Note) -> N
         primary = deployment.machine(await find_primary_node(deployment, cluster, instance))
         if trusted := await keepers.read_mark(primary, trust_file(instance.name)):
             secrets[trust_file(instance.name)] = File(f"{trusted}\n")
-    paths = await find_differing(machine, machine_files(topology, name) | secrets)
+    wanted = machine_files(topology, name) | secrets
+    paths = await find_differing(machine, wanted)
     if not paths and await keepers.read_mark(machine, COMPLETE):
         return
     await machine.run(["rm", "-f", COMPLETE])
@@ -80,12 +81,15 @@ async def _update_replica(deployment: Lab | Servers, name: str, note: Note) -> N
         await _stop_changed_servers(
             machine, files.parse_replica_settings(old_settings), make_replica_settings(topology, name)
         )
+    if units := [path.rpartition("/")[2] for path in paths if path not in wanted and "@." not in path]:
+        await machine.run(["systemctl", "disable", "--quiet", "--now", *units])
     await write_files(machine, topology, paths, secrets)
-    for path in await find_differing(machine, machine_files(topology, name) | secrets):
+    for path in await find_differing(machine, wanted):
         raise DeploymentError(f"{path} still differs after it was written", where=name, hint="check what rewrites it")
     await machines.prepare(topology, machine)
     reload = f"systemctl daemon-reload; systemctl try-reload-or-restart '{files.SERVER.format('*')}'"
-    await machine.run(["sh", "-ec", f"{APPLY_NONLOCAL_BIND}; {reload}; systemctl start {files.TARGET}"])
+    start = f'{APPLY_NONLOCAL_BIND}; {reload}; systemctl enable --quiet --now "$@"'
+    await machine.run(["sh", "-ec", start, "start", *registry.units(topology, name)])
     await machine.run(["sh", "-ec", observer.ACTIVATION])
     for instance in cluster.instances:
         if old_settings and await is_standby(machine, instance.paths):

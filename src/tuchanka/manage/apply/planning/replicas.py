@@ -3,6 +3,7 @@
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
+from tuchanka.base.directories import parent_of
 from tuchanka.base.errors import Problem
 from tuchanka.base.files import File
 from tuchanka.base.waiting import together
@@ -19,6 +20,7 @@ from tuchanka.manage.apply.planning.model import TAKE_OVER, Difference, Plan, Re
 from tuchanka.manage.apply.planning.replica_restarts import describe_restart, predict_restarts
 from tuchanka.manage.install.machines import all_secrets
 from tuchanka.node.replica import files
+from tuchanka.postgres.replica_files import UNITS
 from tuchanka.topology.types import Topology
 
 COMPLETE = f"{files.STATE}/complete"
@@ -38,10 +40,17 @@ class ReplicaSurvey:
 
 
 async def find_differing(machine: Node, wanted: Mapping[str, File]) -> list[str]:
-    """Return the paths with another content. The machine compares, so that no hash of a secret is logged."""
+    """Return the paths with another content, and those of tuchanka's units that are no longer wanted.
+
+    The machine compares, so that no hash of a secret is logged.
+    """
     sums = "".join(f"{digest(file.content)}  {path}\n" for path, file in wanted.items() if path != NOT_KEPT)
     done = await machine.run(["env", "LC_ALL=C", "sha256sum", "--check", "--quiet"], stdin=sums.encode(), check=False)
-    return [line.partition(": FAILED")[0] for line in done.stdout.splitlines() if ": FAILED" in line]
+    paths = [line.partition(": FAILED")[0] for line in done.stdout.splitlines() if ": FAILED" in line]
+    recorded = read_digests(await read_mark(machine, RECORD))
+    if unwanted := [path for path in recorded if parent_of(path) == UNITS and path not in wanted]:
+        paths += (await machine.run(["ls", "-d", *unwanted], check=False)).stdout.splitlines()
+    return paths
 
 
 async def _find_edited(machine: Node, paths: Collection[str]) -> list[str]:
@@ -81,7 +90,7 @@ async def _survey_replica(
             what = f"this replica is left as it is, because of manual changes to {', '.join(edited)}"
             return ReplicaSurvey(name, warnings=(Problem(name, what, TAKE_OVER, "warning"),), has_drift=True)
         names = ", ".join(path.rpartition("/")[2] for path in paths) if len(paths) < 5 else f"{len(paths)} files"
-        work = [f"write {names} on the replica, and reload its servers"]
+        work = [f"update {names} on the replica, and reload its servers"]
     else:
         work = [] if await read_mark(machine, COMPLETE) else ["complete the last change of the replica"]
     restarts = await predict_restarts(machine, deployment.topology, paths, taken)
