@@ -39,7 +39,8 @@ def test_from_the_first_write_that_failed_to_the_first_answer():
 
 
 def test_what_was_before_does_not_count():
-    assert gap([write(1), write(2, "refused"), *map(write, range(3, 31))], [1, 30]).write_s == 0.0
+    seen = gap([write(1, "indeterminate"), write(2, "refused"), *map(write, range(3, 31))], [1, 30])
+    assert (seen.write_s, seen.indeterminate) == (0.0, 0)
 
 
 def test_what_did_not_come_back_has_no_length():
@@ -48,7 +49,7 @@ def test_what_did_not_come_back_has_no_length():
 
 
 def test_lost_and_unanswered_commits():
-    seen = gap([write(1), write(2), write(3, "indeterminate"), write(4)], [1, 1], [4, 4])
+    seen = gap([write(1), write(2), write(13, "indeterminate"), write(14)], [1, 1], [14, 14])
     assert (seen.acknowledged, seen.lost, seen.indeterminate) == (3, 1, 1)
 
 
