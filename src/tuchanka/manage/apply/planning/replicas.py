@@ -20,7 +20,7 @@ from tuchanka.manage.apply.planning.model import TAKE_OVER, Difference, Plan, Re
 from tuchanka.manage.apply.planning.replica_restarts import describe_restart, predict_restarts
 from tuchanka.manage.install.machines import all_secrets
 from tuchanka.node.replica import files
-from tuchanka.postgres.replica_files import UNITS
+from tuchanka.services.observer import UNITS
 from tuchanka.topology.types import Topology
 
 COMPLETE = f"{files.STATE}/complete"
