@@ -115,7 +115,7 @@ def test_a_command_has_only_its_three_streams_and_ignores_no_interrupt() -> None
 
 @pytest.mark.parametrize("arguments", ["-d", "-w*"], ids=["input", "output"])
 def test_a_stream_that_the_keeper_cannot_pass_on_is_no_success(tmp_path: Path, arguments: str) -> None:
-    (tmp_path / "base64").write_text(f'#!/bin/sh\ncase "$*" in {arguments}) exit 137;; esac\n/bin/base64 "$@"\n')
+    (tmp_path / "base64").write_text(f'#!/bin/sh\ncase "$*" in {arguments}) exit 1;; esac\n/bin/base64 "$@"\n')
     (tmp_path / "base64").chmod(0o755)
     with run_keeper(path=f"{tmp_path}:{ENVIRONMENT['PATH']}") as kept:
         kept.start(1, "sh", stdin=b"true")
@@ -141,14 +141,18 @@ def test_the_keeper_kills_what_has_the_mark_and_says_so() -> None:
         assert session.wait(timeout=HANGS_S) == -signal.SIGKILL
 
 
-def test_the_keeper_ends_what_still_runs_with_the_connection_and_spares_what_was_left() -> None:
+@pytest.mark.parametrize("ending", [None, signal.SIGTERM, signal.SIGPIPE])
+def test_the_keeper_ends_what_still_runs_with_the_connection_and_spares_what_was_left(ending: int | None) -> None:
     with run_keeper() as kept:
         kept.start(1, "sh", "-c", "sleep 1000 &")  # it keeps the output open
         kept.start(2, "sh", "-c", "sleep 1000; :")
         wait_for_marked(f"{MARK}.1", {"sleep"})
         wait_for_marked(f"{MARK}.2", {"sh", "timeout", "sleep"})
-        kept.requests.close()
-        assert kept.process.wait(timeout=HANGS_S) == 0
+        if ending:
+            kept.process.send_signal(ending)
+        else:
+            kept.requests.close()
+        kept.process.wait(timeout=HANGS_S)
     wait_for_marked(f"{MARK}.2", set())
     until(lambda: not list_keepers(), "the end of the keeper's jobs")
     assert marked(f"{MARK}.1") == {"sleep"}
@@ -157,7 +161,7 @@ def test_the_keeper_ends_what_still_runs_with_the_connection_and_spares_what_was
             os.kill(int(pid.name), signal.SIGKILL)
 
 
-@pytest.mark.parametrize("last_words", [b"", b"run mark 100 0\ncut off"], ids=["between requests", "in a request"])
+@pytest.mark.parametrize("last_words", [b"", b"run mark 100 0\ncut off", b"run mark 99999 0\ncut off"])
 def test_a_keeper_that_hears_nothing_ends_with_what_still_runs(last_words: bytes) -> None:
     with start(3, "sleep 1000; :") as command:
         wait_for_marked(f"{MARK}.3", {"sh", "timeout", "sleep"})

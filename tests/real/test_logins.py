@@ -47,7 +47,9 @@ WORDS = ["a b", "'", '"$HOME"', "*", "", "\\", "\\\\n", "line\nbreak", "wow!x", 
 @contextmanager
 def reached(folder: Path, setup: str) -> Iterator[tuple[Server, Sshd]]:
     with sshd(folder, "one", setup) as running:
-        node = server("one", "one", str(write_ssh_config(folder / "ssh_config", {"one": running}, LOGIN_S)))
+        config = write_ssh_config(folder / "ssh_config", {"one": running}, LOGIN_S)
+        config.write_text(f"IdentityAgent ${{PYTEST_VERSION}}/no-agent\n{config.read_text()}")  # any variable
+        node = server("one", "one", str(config))
         node._login_s = int(HANGS_S)
         try:
             yield node, running

@@ -22,18 +22,35 @@ send() {
 }
 give() { ((input == 0)) || printf %s "${data:0:input}" | base64 -d; }
 run() {
-    give | eval "${data:input}" 2>&4 >&5 3>&- 4>&- 5>&-
-    set -- "${PIPESTATUS[@]}"
-    (($1 <= 1 || $1 == 141)) && echo "$mark status:$2" >&3
+    give | {
+        (eval "${data:input}") 2>&4 >&5 3>&- 4>&- 5>&-
+        echo "$mark status:$?" >&3
+        while read -r _; do :; done # unread input is no failure of base64
+    }
 }
+finish() {
+    # The jobs have this shell's arguments, by which a lock knows that its holder lives.
+    for job in $(jobs -pr); do kill -KILL -- "-$job"; done
+    for process in $(grep -lsz "^$variable=$prefix\." /proc/[0-9]*/environ); do
+        read -r name < "${process%environ}comm"
+        [ "$name" != timeout ] || end "$(tr '\0' '\n' < "$process" | sed -n "s/^$variable=//p")"
+    done
+    rm -f "$ended/$prefix".*
+}
+prefix=$1
+trap finish EXIT
 exec 2>/dev/null 3>&1
 LC_ALL=C
 set -m -o pipefail # without job control, commands would ignore SIGINT
 mkdir -p "$ended"
 echo
 while read -r ${2:+-t "$2"} verb mark size input; do
-    data=
-    ((size == 0)) || data=$(timeout "${2:-0}" head -c "$size") # read would take a microsecond for each byte
+    # read takes a microsecond for each byte, and the timeout of uutils a tenth of a second.
+    if ((size > 16384)); then
+        data=$(timeout "${2:-0}" head -c "$size")
+    else
+        IFS= read -r ${2:+-t "$2"} -N "${size:-0}" data
+    fi
     ((${#data} == size)) || break
     case $verb in
     run) { { run 4>&1 | send stderr; } 5>&1 | send stdout; echo "$mark done:$?"; } < /dev/null & ;;
@@ -44,10 +61,3 @@ while read -r ${2:+-t "$2"} verb mark size input; do
     ping) echo "$mark done:0" ;;
     esac
 done
-# The jobs have this shell's arguments, by which a lock knows that its holder lives.
-for job in $(jobs -pr); do kill -KILL -- "-$job"; done
-for process in $(grep -lsz "^$variable=$1\." /proc/[0-9]*/environ); do
-    read -r name < "${process%environ}comm"
-    [ "$name" != timeout ] || end "$(tr '\0' '\n' < "$process" | sed -n "s/^$variable=//p")"
-done
-rm -f "$ended/$1".*

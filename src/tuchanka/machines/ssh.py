@@ -153,6 +153,7 @@ class Master:
             # No terminal, and no Ctrl-C from there: who is interrupted still has commands to end.
             start_new_session=True,
         )
+        self.pid = self._process.pid
         threading.Thread(target=self._send, args=[self._process.stdin], daemon=True).start()
         threading.Thread(target=self._receive, args=[self._process.stdout], daemon=True).start()
 
@@ -364,8 +365,6 @@ def connection(destination: Destination) -> Connection:
 # --- A machine that takes commands and files by SSH
 
 BOOT_S = 60.0
-FOR_LOGIN = ("HOME", "PATH", "SSH_AUTH_SOCK", "KRB5CCNAME")
-"""The variables that ssh needs to log in by itself."""
 UNFRAME = Path(__file__).with_name("unframe.py")
 
 
@@ -376,12 +375,13 @@ def _render_session(master: Master, mark: str, marked: Callable[..., str], termi
     # If sshd refuses a further session (MaxSessions), ssh logs in by itself, and the frame hides its complaint.
     alone = destination.limits if destination.foreign else ("ProxyCommand=false",)
     command = [
-        *("env", *(f"{name}={os.environ[name]}" for name in FOR_LOGIN if name in os.environ)),
         *(*destination.ssh, "-S", str(master.socket), *ssh_options(*UNATTENDED, "ControlMaster=no", *alone)),
         *("-t" if terminal else "-T", destination.host),
         destination.login_line(partial(marked, terminal=terminal, framed=framed), has_terminal=bool(terminal)),
     ]
-    return [sys.executable, "-IS", str(UNFRAME), mark, *command] if framed else command
+    if not destination.foreign:
+        return command
+    return [sys.executable, "-IS", str(UNFRAME), str(master.pid), mark if framed else "", *command]
 
 
 async def run_ssh(argv: Sequence[str], stdin: bytes = b"") -> tuple[int, bytes, bytes]:
@@ -427,9 +427,13 @@ class SshNode(Executor):
                 marked = partial(keeper.marked_line, argv, mark=mark, user=user, seconds=limit + 1)
                 if len(stdin) > keeper.MOST_INPUT_BYTES:
                     done = await run_ssh(_render_session(master, mark, marked), stdin)
-                    if done[0] == LOST and not await master.end((), seconds=timeout):
+                    if done[0] != LOST:
+                        return done
+                    if not await master.end((), seconds=timeout):
                         raise master.lost(in_words(argv))
-                    return done
+                    why = done[2].decode(errors="replace").strip().rpartition("\n")[2]
+                    what = f"the SSH session of {in_words(argv)!r} has ended without a result: {why}"
+                    raise MachineError(what, where=self.name, code="connection-lost")
                 answer = await master.ask(mark, keeper.encode_request("run", mark, marked(()), stdin))
                 if answer is None:
                     raise master.lost(in_words(argv))

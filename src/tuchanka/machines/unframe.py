@@ -1,4 +1,7 @@
-"""A program that runs ssh, and passes on only the output of the framed command: ``unframe.py MARK COMMAND...``.
+"""A program that runs ssh, and passes on only the output of the framed command: ``unframe.py PID MARK COMMAND...``.
+
+ssh gets the environment of the connection's master, PID, because the user's SSH configuration may need any variable.
+Without a MARK, nothing is framed, and ssh replaces this program.
 
 The frame is ``keeper.FRAMED``. This program imports nothing of tuchanka, to start quickly.
 """
@@ -44,10 +47,20 @@ def relay(mark: bytes, source: IO[bytes], target: IO[bytes]) -> int | None:
     return None
 
 
-def main(mark: str, *command: str) -> int:
+def main(master: str, mark: str, *command: str) -> int:
     """Run the command, which ends with this process; return the status of the framed command."""
-    pipe = subprocess.PIPE
-    with subprocess.Popen(["setpriv", "--pdeathsig", "TERM", "--", *command], stdout=pipe, stderr=pipe) as ssh:
+    try:
+        with open(f"/proc/{master}/environ", "rb") as file:  # noqa: PTH123 - pathlib takes long to import
+            environment = dict(entry.partition(b"=")[::2] for entry in file.read().split(b"\0") if entry)
+    except (FileNotFoundError, ProcessLookupError):
+        environment = {}
+    if not environment:
+        sys.stderr.write("the SSH connection has ended\n")
+        return 255
+    argv, pipe = ["setpriv", "--pdeathsig", "TERM", "--", *command], subprocess.PIPE
+    if not mark:
+        os.execvpe(argv[0], argv, environment)  # noqa: S606 - no shell is wanted
+    with subprocess.Popen(argv, stdout=pipe, stderr=pipe, env=environment) as ssh:
         assert ssh.stdout is not None  # noqa: S101 - it was asked for
         errors = threading.Thread(target=relay, args=[mark.encode(), ssh.stderr, sys.stderr.buffer])
         errors.start()
