@@ -13,7 +13,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from pairs import TOPOLOGIES
+from pairs import TOPOLOGIES, read_pair_of
 from results import LOAD, watch_host
 
 from measure import COMMAND, tuchanka
@@ -47,16 +47,17 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--out", type=lambda text: Path(text).resolve(), required=True)
     parser.add_argument("--seconds", type=int, default=300, help="a multiple of 300 includes the monitor's looks")
-    parser.add_argument("--before", type=Path, help="the program tuchanka of an earlier release")
+    parser.add_argument("--before", type=Path, help="the program in the .venv of an earlier release")
     wanted = parser.parse_args()
     wanted.out.mkdir(parents=True, exist_ok=True)
-    other = {"before": (wanted.before, "Pacemaker")} if wanted.before else {"Patroni": (COMMAND, "Patroni")}
-    labs = {"Pacemaker": (COMMAND, "Pacemaker"), **other}
+    labs = {stack: (COMMAND, text) for stack, text in TOPOLOGIES.items() if stack == "Pacemaker" or not wanted.before}
+    if wanted.before:
+        labs["before"] = wanted.before, read_pair_of(wanted.before)
     places = [(lab, role) for lab in labs for role in MACHINES]
 
     def start_lab(lab: str) -> None:
-        (program, stack), file = labs[lab], wanted.out / f"{lab}.toml"
-        file.write_text(SURROUNDINGS + TOPOLOGIES[stack], encoding="utf-8")
+        (program, text), file = labs[lab], wanted.out / f"{lab}.toml"
+        file.write_text(SURROUNDINGS + text, encoding="utf-8")
         subprocess.run([program, "--lab", wanted.out / lab, "--topology", file, "up"], check=True)
 
     def sample_machine(place: tuple[str, str]) -> str:

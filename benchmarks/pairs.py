@@ -8,3 +8,8 @@ PACEMAKER = (Path(__file__).parents[1] / "examples/pair.toml").read_text(encodin
 TIGHT = 'stack = "patroni"\npatroni = { profile = "tight", watchdog = "required" }\nrejoin = "automatic"\n'
 CLUSTER = "[clusters.tuchanka2]\n"
 TOPOLOGIES = {"Pacemaker": PACEMAKER, "Patroni": changed(PACEMAKER, [(CLUSTER, CLUSTER + TIGHT)])}
+
+
+def read_pair_of(program: Path | str) -> str:
+    """Return the example pair of the checkout whose ``.venv`` has this program."""
+    return (Path(program).absolute().parents[2] / "examples/pair.toml").read_text(encoding="utf-8")

@@ -11,7 +11,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from pairs import PACEMAKER
+from pairs import read_pair_of
 from results import LOAD, watch_host
 
 from measure import COMMAND, tuchanka
@@ -37,14 +37,14 @@ def measure_rate(lab: Path) -> float:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--out", type=lambda text: Path(text).resolve(), required=True)
-    parser.add_argument("--before", type=Path, required=True, help="the program tuchanka of an earlier release")
+    parser.add_argument("--before", type=Path, required=True, help="the program in the .venv of an earlier release")
     wanted = parser.parse_args()
     wanted.out.mkdir(parents=True, exist_ok=True)
     own, earlier, topology = wanted.out / "own", wanted.out / "earlier", wanted.out / "pair.toml"
-    topology.write_text(PACEMAKER, encoding="utf-8")
     ratios = []
     try:
         for lab, program in ((own, COMMAND), (earlier, wanted.before)):
+            topology.write_text(read_pair_of(program), encoding="utf-8")
             subprocess.run([program, "--lab", lab, "--topology", topology, "up"], check=True)
             fill_database(lab)
             measure_rate(lab)
