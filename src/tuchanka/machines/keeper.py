@@ -38,7 +38,8 @@ umask 022
 [ "$(stat --file-system --format=%a /tmp)" -gt 1024 ] || export TMPDIR=/dev/shm
 """
 # A signal that ended the command would end timeout as well, and ssh has no status for that; a shell has.
-UNFRAMED = '"$@"; exit $?'
+# A terminal's Ctrl-C reaches that shell too, but is for the command: psql only cancels its query.
+UNFRAMED = 'trap : INT QUIT; "$@"; exit $?'
 FRAMED = """\
 frame() { printf '\\036%s %s\\036' "${0##*/}" "$1"; }
 frame begin; frame begin >&2
