@@ -16,7 +16,8 @@ from results import LOAD, watch_host
 
 from measure import COMMAND, tuchanka
 
-TURNS, SECONDS, LEAST_RATIO = 12, 10, 0.97
+TURNS, SECONDS, LEAST_RATIO = 80, 2, 0.97
+"""Short turns, because the speed of a shared host drifts within seconds."""
 PRIMARY = "tuchanka2a"
 # The clients use TCP, because the lease's rules see no Unix socket.
 PGBENCH = ("env", "PGPASSWORD=bench", "PGDATABASE=bench", "pgbench", "--host=192.168.88.11", "--username=bench")
@@ -57,7 +58,8 @@ def main() -> int:
         for lab in filter(Path.exists, (own, earlier)):
             tuchanka(lab, "destroy", "--yes")
     ratio = statistics.median(ratios)
-    print(f"ratio: {ratio:.3f} ({min(ratios):.2f} to {max(ratios):.2f})", objection, sep="\n")
+    error = 1.25 * statistics.stdev(ratios) / TURNS**0.5
+    print(f"ratio: {ratio:.3f}, with a standard error of {error:.3f}", objection, sep="\n")
     return int(ratio < LEAST_RATIO or bool(objection))
 
 
