@@ -1,9 +1,9 @@
 """How fast the everyday commands answer: ``sudo .venv/bin/python benchmarks/commands.py --before PROGRAM``.
 
 This checkout and an earlier release each deploy ``examples/servers.toml``, with an archive on the witness, to their
-own three servers behind a bastion. Both then run each command in turn, on the empty instance, and with 10,000 tables
-in 50 databases. Fails unless each command takes at most half the time of the earlier release, and ``status`` takes at
-most a fifth longer with the tables. Removes its servers.
+own three servers behind a bastion. Both then run each command in turn: on the empty instance, there also with reused
+logins, and with 10,000 tables in 50 databases. Fails unless each command takes at most half the time of the earlier
+release with new logins, and ``status`` takes at most a fifth longer with the tables. Removes its servers.
 """
 
 import argparse
@@ -34,7 +34,7 @@ COMMANDS = {
     "apply": ("apply",),
 }
 LOGIN = "a plain SSH login with psql"
-ROUNDS, SETTLE_S, DATABASES = 7, 60, 50
+ROUNDS, SETTLE_S, DATABASES = 5, 60, 50
 MOST_SHARE, MOST_GROWTH = 0.5, 1.2
 CREATE_TABLES = "select format('create table t%s (id int primary key)', n) from generate_series(1, 200) n \\gexec\n"
 
@@ -44,9 +44,12 @@ class Deployed(NamedTuple):
 
     bed: Bed
     program: Path
+    runtime_directory: str = ""
+    """Without one, each command logs in anew."""
 
     def run(self, *words: str, stdin: str = "") -> None:
-        self.bed.run(self.program, "--topology", self.bed.file, *words, stdin=stdin, inside=words[0] == "apply")
+        program = ("env", f"XDG_RUNTIME_DIR={self.runtime_directory}", self.program)
+        self.bed.run(*program, "--topology", self.bed.file, *words, stdin=stdin)
 
     def time(self, name: str) -> float:
         began = time.monotonic()
@@ -80,12 +83,12 @@ def create_tables(deployed: Deployed) -> None:
     deployed.run("psql", "shop", "--", "-Xq", "-v", "ON_ERROR_STOP=1", stdin=f"{script}checkpoint;\n")
 
 
-def time_commands(both: Sequence[Deployed]) -> dict[str, list[float]]:
+def time_commands(deployments: Sequence[Deployed]) -> dict[str, list[float]]:
     """Return each command → the median seconds on each deployment, after a first round that does not count."""
     time.sleep(SETTLE_S)
     medians = {}
     for name in (LOGIN, *COMMANDS):
-        rounds = [[deployed.time(name) for deployed in both] for _ in range(1 + ROUNDS)]
+        rounds = [[deployed.time(name) for deployed in deployments] for _ in range(1 + ROUNDS)]
         medians[name] = [*map(median, zip(*rounds[1:], strict=True))]
         print(name, *(f"{seconds:.2f} s" for seconds in medians[name]), flush=True)
     return medians
@@ -103,10 +106,14 @@ def main() -> int:
     with tempfile.TemporaryDirectory() as folder, ExitStack() as servers, ThreadPoolExecutor() as pool:
         both = [servers.enter_context(create_servers(*named, Path(folder))) for named in programs.items()]
         list(pool.map(lambda deployed: deployed.run("apply", "--yes", "prod"), both))
-        small = time_commands(both)
+        times = time_commands([*both, both[0]._replace(runtime_directory=folder)])
+        small = {name: (now, before) for name, (now, before, _) in times.items()}
         list(pool.map(create_tables, both))
         large = time_commands(both)
-        rows = {name: describe({"empty": small[name], "10,000 tables": large[name]}) for name in small}
+        rows = {
+            name: describe({"empty": small[name], "logins reused": (reused, before), "10,000 tables": large[name]})
+            for name, (_, before, reused) in times.items()
+        }
         record("commands", "benchmarks/commands.py", rows)
     is_halved = all(now <= MOST_SHARE * before for now, before in map(small.__getitem__, COMMANDS))
     return int(not is_halved or large["status"][0] > MOST_GROWTH * small["status"][0])

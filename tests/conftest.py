@@ -32,6 +32,7 @@ ROOT = Path(__file__).parents[1]
 # No test may reach a developer's servers through that variable or ./my.toml, nor depend on how pytest was started.
 os.environ["TUCHANKA_TOPOLOGY"] = ""
 os.environ.pop("SUDO_COMMAND", None)
+os.environ.pop("XDG_RUNTIME_DIR", None)  # or SSH connections would outlast the tests
 
 
 gc.disable()  # what the collection of the tests makes stays to the end

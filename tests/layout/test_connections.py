@@ -46,6 +46,7 @@ INDIRECT = {
 """Unit → the unit that gives it the options."""
 EXEMPT = {
     "cli/entry.py QUICK": "names a command",
+    "ui/cli/main.py REUSING_LOGINS": "names a command",
     "node/proxy/full_pools.py look": "selects only a literal",
     "api/opening.py DEPLOYED": "the names of commands",
     "machines/systems/dnf.py OF_PGDG": "the files by which dnf chooses a package",

@@ -54,7 +54,7 @@ HINTS = (
 )
 """What ssh says, and what to do."""
 ECHOES = re.compile(
-    r"UNKNOWN port 65535|stdio forwarding failed|^kex_exchange_identification|^@|^Warning: Permanently"
+    r"UNKNOWN port 65535|stdio forwarding failed|^kex_exchange_identification|^mux_client|^@|^Warning: Permanently"
 )
 """What ssh says besides the cause."""
 _GIVEN_UP: ContextVar[set[Server] | None] = ContextVar("servers given up", default=None)
@@ -119,6 +119,8 @@ class Server(SshNode):
         again = time.monotonic() - self._failed < JUST_S
         master = self._connection.master()
         if master is self._admitted or await self._wait_for_keeper(master, again=again):
+            if master is not self._admitted:
+                master.offer()
             self._admitted, self._failed = master, -math.inf
             return
         if not (again and master.lives() and time.monotonic() - master.began < self._login_s):
@@ -241,4 +243,5 @@ def server(name: str, host: str, config: str | None, *, root: bool = True) -> Se
     login_s = max([LOGIN_S, *map(int, re.findall(r"^connecttimeout (\d+)", effective, re.MULTILINE))])
     limits = (f"ServerAliveCountMax={login_s - 2}",)
     route = [config or "", *re.findall(r"^(?:hostname|port|proxyjump) (.*)", effective, re.MULTILINE)]
-    return Server(replace(to, limits=limits, patience_s=PATIENCE * login_s), login_s, " ".join(route))
+    to = replace(to, limits=limits, patience_s=PATIENCE * login_s, settings=f"{config}\n{effective}")
+    return Server(to, login_s, " ".join(route))

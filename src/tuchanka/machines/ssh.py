@@ -26,6 +26,7 @@ from tuchanka.base.memory_file import file_in_memory
 from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.base.waiting import paced, truth, wait_until
 from tuchanka.machines import keeper
+from tuchanka.machines.login_reuse import hold_open, locate_shared_socket
 from tuchanka.machines.login_shell import SUDO_ON_TERMINAL, give_terminal, quote_for_any_shell
 from tuchanka.machines.providers.machine import Executor, not_ended
 from tuchanka.machines.slowness import sum_timeouts
@@ -57,6 +58,8 @@ class Destination:
     """The login shell, sudo and sshd are configured by the machine's owner; see ``login_shell``."""
     requires_tty: bool = False
     """sudo runs nothing without a terminal."""
+    settings: str = ""
+    """The effective SSH configuration of a server. Commands can share a login only if this is equal."""
 
     @property
     def ssh(self) -> tuple[str, ...]:
@@ -112,16 +115,20 @@ def _uptime() -> float:
 
 
 class Master:
-    """A connection, begun when this is made. It ends with this process, however that ends."""
+    """A connection, begun when this is made. Its keeper ends with this process, however that ends."""
 
     def __init__(self, destination: Destination, owner: str) -> None:
         """Start an SSH master process, with the keeper; ``owner`` is the prefix of the marks of its commands."""
         self.destination = destination
         number = next(CONNECTIONS)
         self.mark = f"{owner}.{number}"
-        self.socket = destination.socket.with_name(f"{destination.socket.name}.{os.getpid()}.{number}")
-        self.socket.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-        self.socket.unlink(missing_ok=True)  # of a process that had the same PID
+        own = destination.socket.with_name(f"{destination.socket.name}.{os.getpid()}.{number}")
+        own.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+        own.unlink(missing_ok=True)  # of a process that had the same PID
+        self._shared = locate_shared_socket(destination.settings)
+        self.socket = self._shared or own
+        self.stays = False
+        """The connection is left to later commands."""
         self._questions = itertools.count()
         self.failure = ""
         self.output = ""
@@ -130,7 +137,7 @@ class Master:
         """Once it is closed: ssh had logged in, and the session had ended by itself."""
         self._requests: SimpleQueue[bytes | None] = SimpleQueue()
         self._awaited: dict[str, tuple[dict[str, list[bytes]], Future[keeper.Answer | None]]] = {}
-        self._closed = self._is_deaf = False
+        self._closed = self._is_deaf = self._has_answered = False
         self._files = ExitStack()
         self._errors = self._files.enter_context(file_in_memory())  # a bastion's ssh may outlast the connection
         patience = [str(destination.patience_s)] if destination.patience_s else []
@@ -140,9 +147,9 @@ class Master:
         self._last_sign = _uptime()
         self._process = subprocess.Popen(
             [
-                *("setpriv", "--pdeathsig", "TERM", "--", *destination.enter),
-                *(*destination.ssh, "-M", "-S", str(self.socket), "-T"),
-                *ssh_options(*UNATTENDED, *(destination.limits or limits)),
+                *(() if self._shared else ("setpriv", "--pdeathsig", "TERM", "--")),
+                *(*destination.enter, *destination.ssh, "-S", str(self.socket), "-T"),
+                *ssh_options("ControlMaster=auto", *UNATTENDED, *(destination.limits or limits)),
                 *(destination.host, destination.login_line(partial(keeper.clean_line, shell))),
             ],
             stdin=subprocess.PIPE,
@@ -182,6 +189,7 @@ class Master:
                 if awaited := self._awaited.get(mark):
                     awaited[0].setdefault(field, []).append(value)
                     if field == "done":
+                        self._has_answered = True
                         with suppress(InvalidStateError):  # its caller was cancelled
                             awaited[1].set_result(awaited[0])
                 elif line.strip() and not mark.startswith(self.mark):
@@ -218,20 +226,28 @@ class Master:
         """Say whether the SSH master process is connected or still connecting, and has not timed out."""
         return not self._is_deaf and self._process.poll() is None and not self._has_lapsed()
 
+    def is_logged_in(self) -> bool:
+        """Say whether sshd has accepted the login, and still answers. Another command may remove a shared socket."""
+        return self.lives() and (self._has_answered or self.socket.exists())
+
     async def ready(self) -> None:
         """Wait until the SSH master has logged in and opened its control socket; close it if that fails.
 
         Raises:
             MachineError: the machine can't be reached, or doesn't let us in.
         """
-        settled = truth(lambda: self.socket.exists() or not self.lives())
+        settled = truth(lambda: self.is_logged_in() or not self.lives())
         with suppress(DeadlineExceeded):
             await wait_until(settled, deadline_s=LOGIN_S, interval_s=0.01, what="the login")
-        if self.lives() and self.socket.exists():
+        if self.is_logged_in():
             return
         self.close(f"no login within {paced(LOGIN_S):g} s")
         what = f"can't be reached by SSH: {self.failure}"
         raise MachineError(what, where=self.destination.name, code="ssh-unreachable")
+
+    def offer(self) -> None:
+        """Leave a working connection to later commands, if logins are reused."""
+        self.stays = self._shared is not None and hold_open(self._shared)
 
     def lost(self, command: str) -> MachineError:
         """Return the error for a command that was under way when the connection ended."""
@@ -341,11 +357,16 @@ class Connection:
     def is_established(self) -> bool:
         """Say whether sshd has accepted the login, and still answers ssh's keepalive messages."""
         master = self._master
-        return master is not None and master.lives() and master.socket.exists()
+        return master is not None and master.is_logged_in()
 
     def is_current(self, master: Master) -> bool:
         """Say whether ``master`` is still the connection, without making a new connection."""
         return master is self._master and master.lives()
+
+    def leave(self) -> None:
+        """End the connection at this process's end, unless it stays; then the end of its input ends the keeper."""
+        if not (self._master and self._master.stays):
+            self.close()
 
     def close(self) -> None:
         """End the connection at once; safe to repeat."""
@@ -358,7 +379,7 @@ class Connection:
 def connection(destination: Destination) -> Connection:
     """Return this process's shared SSH connection to a machine, which is closed at exit."""
     shared = Connection(destination)
-    atexit.register(shared.close)
+    atexit.register(shared.leave)
     return shared
 
 

@@ -21,6 +21,7 @@ from tuchanka.base.waiting import apart
 from tuchanka.cluster.archive.refill import RecoveryOptions
 from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.machines.login_reuse import reuse_logins
 from tuchanka.manage.operations import archive, recovery
 from tuchanka.manage.operations.archive import select_archived_instances
 from tuchanka.node.archive import pgbackrest
@@ -59,6 +60,7 @@ def archive_status(
 
     The exit status is 1 if the archive has a problem.
     """
+    settings(context).resources.enter_context(reuse_logins())
     deployment = open_as_deployed(call_of(context))
     statuses, failed = run(
         apart(*(archive.read_status(deployment, *pair) for pair in select_archived_instances(deployment, instance)))

@@ -20,6 +20,7 @@ from typer.main import get_command
 import tuchanka
 from tuchanka.base.errors import HostError, InputError, TuchankaError
 from tuchanka.machines import logbook
+from tuchanka.machines.login_reuse import reuse_logins
 from tuchanka.ui.cli.help import FIRST_SCREEN, PURPOSE, format_all_commands, use_plain_layout
 from tuchanka.ui.cli.options import Globals, settings, worded
 
@@ -81,6 +82,8 @@ FUNCTIONS = {
 """The functions that are not named after their commands."""
 PASSING_OPTIONS = {"exec", "ssh", "psql"}
 """The commands that leave all words after their first argument to another program."""
+REUSING_LOGINS = {"status", "psql", "exec", "events", "logs", "top", "alarms", "plan", "ready"}
+"""These never take the lock, whose connections no other command may be able to end."""
 
 
 class Program(TyperGroup):
@@ -129,6 +132,8 @@ def options(
     """Take in the program's own options."""
     ours = settings(context)
     ours.command, ours.without_majority = context.invoked_subcommand or "", without_majority
+    if ours.command in REUSING_LOGINS:
+        ours.resources.enter_context(reuse_logins())
     if debug:
         logbook.show()
     ours.lab, ours.topology, ours.json = lab, Path("/dev/stdin") if topology == Path("-") else topology, as_json
