@@ -1,7 +1,8 @@
 """pgbench beside an earlier release: ``sudo .venv/bin/python benchmarks/throughput.py --out DIR --before PROGRAM``.
 
-Each program builds the example pair, and the two labs take turns. Records nothing, and removes its labs. The exit
-status is 1 if the median ratio of the turns is more than 3 % worse, or if other work has loaded the host.
+Each program builds its example pair. Both labs run at the same time with equal shares of the processors, so that a
+drift of the host's speed affects them alike. Records nothing, and removes its labs. The exit status is 1 if the
+median ratio of the turns is more than 3 % worse, or if other work has loaded the host.
 """
 
 import argparse
@@ -9,6 +10,7 @@ import re
 import statistics
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from pairs import read_pair_of
@@ -16,8 +18,7 @@ from results import LOAD, watch_host
 
 from measure import COMMAND, tuchanka
 
-TURNS, SECONDS, LEAST_RATIO = 80, 2, 0.97
-"""Short turns, because the speed of a shared host drifts within seconds."""
+TURNS, SECONDS, LEAST_RATIO = 16, 10, 0.97
 PRIMARY = "tuchanka2a"
 # The clients use TCP, because the lease's rules see no Unix socket.
 PGBENCH = ("env", "PGPASSWORD=bench", "PGDATABASE=bench", "pgbench", "--host=192.168.88.11", "--username=bench")
@@ -50,7 +51,9 @@ def main() -> int:
             fill_database(lab)
             measure_rate(lab)
         for turn in range(TURNS):
-            rates = {lab: measure_rate(lab) for lab in ((own, earlier) if turn % 2 else (earlier, own))}
+            labs = (own, earlier) if turn % 2 else (earlier, own)
+            with ThreadPoolExecutor() as pool:
+                rates = dict(zip(labs, pool.map(measure_rate, labs), strict=True))
             ratios.append(rates[own] / rates[earlier])
             print(f"{rates[own]:.0f} transactions a second, against {rates[earlier]:.0f}", flush=True)
         objection = LOAD.find_objection()
