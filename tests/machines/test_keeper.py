@@ -114,8 +114,10 @@ def test_a_command_has_only_its_three_streams_and_ignores_no_interrupt() -> None
 
 
 @pytest.mark.parametrize("arguments", ["-d", "-w*"], ids=["input", "output"])
-def test_a_stream_that_the_keeper_cannot_pass_on_is_no_success(tmp_path: Path, arguments: str) -> None:
-    (tmp_path / "base64").write_text(f'#!/bin/sh\ncase "$*" in {arguments}) exit 1;; esac\n/bin/base64 "$@"\n')
+@pytest.mark.parametrize("status", [1, 137])
+def test_a_stream_that_the_keeper_cannot_pass_on_is_no_success(tmp_path: Path, arguments: str, status: int) -> None:
+    stand_in = f'#!/bin/sh\ncase "$*" in {arguments}) exit {status};; esac\n/bin/base64 "$@"\n'
+    (tmp_path / "base64").write_text(stand_in)
     (tmp_path / "base64").chmod(0o755)
     with run_keeper(path=f"{tmp_path}:{ENVIRONMENT['PATH']}") as kept:
         kept.start(1, "sh", stdin=b"true")
@@ -152,7 +154,7 @@ def test_the_keeper_ends_what_still_runs_with_the_connection_and_spares_what_was
             kept.process.send_signal(ending)
         else:
             kept.requests.close()
-        kept.process.wait(timeout=HANGS_S)
+        assert kept.process.wait(timeout=HANGS_S) == (-ending if ending else 0)
     wait_for_marked(f"{MARK}.2", set())
     until(lambda: not list_keepers(), "the end of the keeper's jobs")
     assert marked(f"{MARK}.1") == {"sleep"}
