@@ -18,6 +18,7 @@ from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
+from pairs import read_example
 from results import record, watch_host
 from tests.real.bed.driver import BED, Bed
 from tests.real.deployed_pair import ARCHIVE
@@ -65,7 +66,7 @@ def create_servers(name: str, program: Path, folder: Path) -> Iterator[Deployed]
     """Yield bare servers with a topology file."""
     (folder / name).mkdir()
     bed = Bed(name, folder / name / "my.toml", "pacemaker")
-    example = (program.parents[2] / "examples/servers.toml").read_text(encoding="utf-8")
+    example = read_example(program, "servers")
     bed.file.write_text(f'ssh.config = "{bed.config}"\n{example}{ARCHIVE}', encoding="utf-8")
     bed.file.with_name("passphrase").write_text("only the owner knows it\n", encoding="utf-8")
     try:

@@ -13,7 +13,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from pairs import TOPOLOGIES, read_pair_of
+from pairs import TOPOLOGIES, read_example
 from results import LOAD, watch_host
 
 from measure import COMMAND, tuchanka
@@ -50,9 +50,10 @@ def main() -> int:
     parser.add_argument("--before", type=Path, help="the program in the .venv of an earlier release")
     wanted = parser.parse_args()
     wanted.out.mkdir(parents=True, exist_ok=True)
-    labs = {stack: (COMMAND, text) for stack, text in TOPOLOGIES.items() if stack == "Pacemaker" or not wanted.before}
+    labs = {stack: (COMMAND, text) for stack, text in TOPOLOGIES.items()}
     if wanted.before:
-        labs["before"] = wanted.before, read_pair_of(wanted.before)
+        del labs["Patroni"]
+        labs["before"] = wanted.before, read_example(wanted.before, "pair")
     places = [(lab, role) for lab in labs for role in MACHINES]
 
     def start_lab(lab: str) -> None:

@@ -10,6 +10,6 @@ CLUSTER = "[clusters.tuchanka2]\n"
 TOPOLOGIES = {"Pacemaker": PACEMAKER, "Patroni": changed(PACEMAKER, [(CLUSTER, CLUSTER + TIGHT)])}
 
 
-def read_pair_of(program: Path | str) -> str:
-    """Return the example pair of the checkout whose ``.venv`` has this program."""
-    return (Path(program).absolute().parents[2] / "examples/pair.toml").read_text(encoding="utf-8")
+def read_example(program: Path | str, name: str) -> str:
+    """Return an example topology of the checkout whose ``.venv`` has this program."""
+    return (Path(program).absolute().parents[2] / f"examples/{name}.toml").read_text(encoding="utf-8")

@@ -13,7 +13,7 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from pairs import read_pair_of
+from pairs import read_example
 from results import LOAD, watch_host
 
 from measure import COMMAND, tuchanka
@@ -46,7 +46,7 @@ def main() -> int:
     ratios = []
     try:
         for lab, program in ((own, COMMAND), (earlier, wanted.before)):
-            topology.write_text(read_pair_of(program), encoding="utf-8")
+            topology.write_text(read_example(program, "pair"), encoding="utf-8")
             subprocess.run([program, "--lab", lab, "--topology", topology, "up"], check=True)
             fill_database(lab)
             measure_rate(lab)
@@ -61,7 +61,7 @@ def main() -> int:
         for lab in filter(Path.exists, (own, earlier)):
             tuchanka(lab, "destroy", "--yes")
     ratio = statistics.median(ratios)
-    error = 1.25 * statistics.stdev(ratios) / TURNS**0.5
+    error = 1.25 * statistics.stdev(ratios) / TURNS**0.5  # of a median
     print(f"ratio: {ratio:.3f}, with a standard error of {error:.3f}", objection, sep="\n")
     return int(ratio < LEAST_RATIO or bool(objection))
 
