@@ -118,10 +118,11 @@ class Server(SshNode):
             raise self._explain_failure()
         again = time.monotonic() - self._failed < JUST_S
         master = self._connection.master()
-        if master is self._admitted or await self._wait_for_keeper(master, again=again):
-            if master is not self._admitted:
-                master.offer()
-            self._admitted, self._failed = master, -math.inf
+        if master is not self._admitted and await self._wait_for_keeper(master, again=again):
+            master.offer()
+            self._admitted = master
+        if master is self._admitted:
+            self._failed = -math.inf
             return
         if not (again and master.lives() and time.monotonic() - master.began < self._login_s):
             master.close(f"no answer within {self._login_s} s" if master.lives() else NO_SESSION)

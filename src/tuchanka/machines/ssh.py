@@ -231,7 +231,7 @@ class Master:
         return self.lives() and (self._has_answered or self.socket.exists())
 
     async def ready(self) -> None:
-        """Wait until the SSH master has logged in and opened its control socket; close it if that fails.
+        """Wait until the SSH master has logged in; close it if that fails.
 
         Raises:
             MachineError: the machine can't be reached, or doesn't let us in.
@@ -377,7 +377,7 @@ class Connection:
 
 @cache
 def connection(destination: Destination) -> Connection:
-    """Return this process's shared SSH connection to a machine, which is closed at exit."""
+    """Return this process's shared SSH connection to a machine; see ``Connection.leave`` for its end."""
     shared = Connection(destination)
     atexit.register(shared.leave)
     return shared

@@ -20,9 +20,9 @@ from typer.main import get_command
 import tuchanka
 from tuchanka.base.errors import HostError, InputError, TuchankaError
 from tuchanka.machines import logbook
-from tuchanka.machines.login_reuse import reuse_logins
 from tuchanka.ui.cli.help import FIRST_SCREEN, PURPOSE, format_all_commands, use_plain_layout
 from tuchanka.ui.cli.options import Globals, settings, worded
+lazy from tuchanka.machines.login_reuse import reuse_logins
 
 HELP = ["--help", "-h"]
 

@@ -15,12 +15,12 @@ from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.deployment.system import NOT_KEPT
 from tuchanka.cluster.replicas.keepers import find_silence, read_mark
 from tuchanka.machines.base import Node
+from tuchanka.machines.systems.system import UNITS
 from tuchanka.manage.apply.planning.bare import inspect_bare_server
 from tuchanka.manage.apply.planning.model import TAKE_OVER, Difference, Plan, ReplicaRestart, is_taken
 from tuchanka.manage.apply.planning.replica_restarts import describe_restart, predict_restarts
 from tuchanka.manage.install.machines import all_secrets
 from tuchanka.node.replica import files
-from tuchanka.services.observer import UNITS
 from tuchanka.topology.types import Topology
 
 COMPLETE = f"{files.STATE}/complete"
