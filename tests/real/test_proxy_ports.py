@@ -182,6 +182,26 @@ def test_pooled_clients_wait_through_a_shutdown_by_pcs(lab: RealLab) -> None:
     assert "shutdown" not in lab.execute(old, "nft", "list", "tables")
 
 
+@pytest.mark.parametrize("victim", ["client backend", "postmaster"])
+def test_a_crash_fails_no_pooled_client_that_is_between_transactions(lab: RealLab, victim: str) -> None:
+    """The first client makes PgBouncer log in at once, before any role check has failed."""
+    pooled, primary = print_uri(lab, "app"), lab.primary
+    pid = lab.sql(primary, "select pg_read_file('postmaster.pid')").split()[0]
+    with ExitStack() as sessions:
+        busy, *clients = [sessions.enter_context(open_psql(lab, pooled)) for _ in range(9)]
+        assert {*map(ask, clients)} == {ADDRESSES[primary]}
+        backend = ask(busy, "begin; select pg_backend_pid(); select pg_sleep(60)")
+        killing = sessions.enter_context(ThreadPoolExecutor()).submit(
+            lab.execute, primary, "kill", "-KILL", pid if victim == "postmaster" else backend
+        )
+        assert not busy.stdout.read()
+        for psql in clients:
+            psql.stdin.write("create temporary table written () on commit drop; select 'written';\n")
+            time.sleep(0.15)
+        assert [psql.stdout.readline().strip() for psql in clients] == 8 * ["written"]
+        killing.result()
+
+
 def test_pooled_clients_and_new_logins_at_the_vip_wait_through_a_failover(lab: RealLab) -> None:
     def read_journal() -> str:
         return lab.execute(proxy, "journalctl", f"--unit=proxy-watch@{INSTANCE}", "--output=cat")

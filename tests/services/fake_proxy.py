@@ -60,6 +60,7 @@ class FakeProxy:
             monkeypatch.setattr(module, "tell_haproxy", self._tell_haproxy)
         monkeypatch.setattr(haproxy, "Path", lambda path: self._proc if path == "/proc" else Path(path))
         monkeypatch.setattr(haproxy, "os", Mock(getpid=int, kill=lambda pid, _: self.effects.append(f"kill {pid}")))
+        monkeypatch.setattr(watch, "LoginGate", Mock())
         monkeypatch.setattr(watch, "Bypass", Mock(**{"return_value.should_recycle": False}))
         monkeypatch.setattr(watch, "subprocess", Mock(run=self._run_nft))
         monkeypatch.setattr(watch, "socket", Mock(socket=self._open_socket))

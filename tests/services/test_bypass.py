@@ -1,10 +1,11 @@
 """PgBouncer's connections lead past HAProxy, and that costs no guarantee."""
 
+import os
 import signal
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from itertools import product
 from pathlib import Path
 
@@ -104,6 +105,38 @@ def test_a_login_at_a_closed_port_waits_in_haproxy(bed: ProxyBed):
         with drop_packets("tcp dport 5432 ip daddr " + NODES["pg1"]):  # a starting server refuses logins
             bed.server.start()
         assert asked.result() == {NODES["pg1"]}
+
+
+def test_a_login_at_a_server_that_rejects_it_waits_before_any_role_check_has_failed(bed: ProxyBed):
+    """The server ends the sessions, and rejects logins until its frozen checkpointer continues."""
+    start(bed)
+    with closing(connect(POOLED)) as first, closing(connect(POOLED)) as second, ThreadPoolExecutor() as pool:
+        [(checkpointer,)] = bed.server.sql("select pid from pg_stat_activity where backend_type = 'checkpointer'")
+        backend = first.execute("select pg_backend_pid()").fetchone()[0]
+        os.kill(checkpointer, signal.SIGSTOP)
+        try:
+            os.kill(backend, signal.SIGKILL)
+            until(lambda: not count_pooled(bed, "sv_idle", "sv_used"), "the end of the server connections")
+            asked = []
+            for session in (first, second):
+                asked.append(pool.submit(ask_all, [session]))
+                time.sleep(0.3)
+        finally:
+            with suppress(ProcessLookupError):
+                os.kill(checkpointer, signal.SIGCONT)
+        assert [answer.result() for answer in asked] == 2 * [{NODES["pg1"]}]
+
+
+def test_a_frozen_watch_delays_a_login_only_until_its_lease_ends(bed: ProxyBed):
+    start(bed)
+    with closing(connect(POOLED)) as session:
+        bed.server.sql("select pg_terminate_backend(pid) from pg_stat_activity where client_port > 0")
+        until(lambda: not count_pooled(bed, "sv_idle", "sv_used"), "the end of the server connections")
+        bed.processes["watch"].send_signal(signal.SIGSTOP)
+        try:
+            assert ask_all([session]) == {NODES["pg1"]}
+        finally:
+            bed.processes["watch"].send_signal(signal.SIGCONT)
 
 
 def test_a_login_beyond_the_budget_waits_through_a_failover(bed: ProxyBed):

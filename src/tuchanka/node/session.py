@@ -59,6 +59,12 @@ def _load_libpq() -> ctypes.CDLL:
     return libpq
 
 
+def accepts_logins(address: str, port: int, role: str) -> bool:
+    """Say what pg_isready would, within two seconds. The login ends at the request for a password."""
+    target = f"host={address} port={port} user={role} dbname=postgres passfile=/nonexistent gssencmode=disable"
+    return not _load_libpq().PQping(f"{target} connect_timeout=2".encode())
+
+
 class Session:
     """Connects when it is first used, and again after a failure; ``name`` is its application name."""
 

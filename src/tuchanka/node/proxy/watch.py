@@ -31,6 +31,7 @@ from tuchanka.node.proxy.haproxy import (
     write_route,
 )
 from tuchanka.node.proxy.holding import PoolerHold
+from tuchanka.node.proxy.login_gate import LoginGate
 from tuchanka.node.proxy.names import CHECK_EVERY_S, CHECK_S, NFT_S, PRIMARY_CHECK_EVERY_S, ProxyNames, Settings
 from tuchanka.node.proxy.pools import PoolLimiter
 from tuchanka.node.proxy.reads import ReadBalancer
@@ -135,6 +136,7 @@ class Watch:
         self._names, self._settings, self._console = names, settings, console
         self._probe, self.hold = PortProbe(), PoolerHold(names)
         self.bypass = Bypass(names, settings, read_route(names)) if settings.budget else None
+        self._gate = LoginGate(names, settings) if settings.budget else None
         self._balancer = ReadBalancer(names, settings) if settings.read_port else None
         self._answered_at = self._reached_at = self._refused_at = self._looked_at = time.monotonic()
         self._refused: set[int] | None = None
@@ -176,9 +178,10 @@ class Watch:
         """Point HAProxy at the primary, end the sessions on other nodes, and return that node or ``NO_NODE``."""
         names, last = self._names, read_route(self._names)
         route = decide_route(worker, last)
-        if self.bypass:  # before the map, whose change ends a pause
+        if self.bypass and self._gate:  # before the map, whose change ends a pause
             self.hold.steer(worker, route, has_port_failed=self._probe.has_failed)
             self.bypass.steer(worker, route)
+            self._gate.steer(None if self.hold.is_holding else route)
         if route != worker.route:
             tell_haproxy(names.status_socket, f"set map {names.route} primary {SESSIONS}{route}")
         self._close_sessions({*worker.in_use, worker.route} - {route, NO_NODE})
