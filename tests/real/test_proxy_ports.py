@@ -45,6 +45,8 @@ def pair(watched: Watched, request: pytest.FixtureRequest, tmp_path_factory: pyt
     assert watched
     folder = tmp_path_factory.mktemp("proxy-ports")
     text = f'{request.param}roles.app.password_file = "{folder}/app.password"\n'
+    if request.param == WITH_VIP:
+        text += f'roles.gitea.password_file = "{folder}/gitea.password"\n'
     with start_pair(text + DATABASES, folder) as lab:
         run_with(lab, text + READ_PORT + DATABASES, "apply", "--yes", CLUSTER)
         yield lab
