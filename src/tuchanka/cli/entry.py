@@ -11,9 +11,11 @@ lazy from tuchanka.ui.completion.candidates import as_lines, candidates
 
 QUICK = frozenset(
     {"status", "uri", "psql", "exec", "events", "logs", "alarms", "metrics", "plan", "hosts", "top"}
-    | {"archive", "jobs", "replicas", "explain", "check", "timing", "topology", "watchdog", "diagram"}
+    | {"archive", "jobs", "replicas", "explain", "check", "timing", "topology", "watchdog", "diagram", "ready"}
 )
 """The commands that import each module at its first use. In a measurement, that would look like a stall."""
+LAZY_IMPORTERS = ("tuchanka.", "typer", "inspect", "tokenize", "traceback")
+"""The modules whose imports are put off then; each of those imports is free of needed side effects."""
 
 
 def main() -> int:
@@ -24,7 +26,7 @@ def main() -> int:
     os.environ.setdefault("PYDANTIC_DISABLE_PLUGINS", "1")  # the search for them reads every installed package
     gc.disable()  # until the commands are there: of what is imported nothing is garbage
     if not QUICK.isdisjoint(takewhile("--".__ne__, sys.argv[1:])):
-        sys.set_lazy_imports_filter(lambda importer, *_: str(importer).startswith("tuchanka."))
+        sys.set_lazy_imports_filter(lambda importer, *_: str(importer).startswith(LAZY_IMPORTERS))
         sys.set_lazy_imports("all")
     try:
         return run()
@@ -34,6 +36,8 @@ def main() -> int:
     except ImportError as error:
         sys.stderr.write(f"tuchanka: error: {outdated(error)}\n")
         return 3
+    finally:
+        gc.freeze()  # otherwise the interpreter's exit searches all modules for garbage
 
 
 def outdated(error: ImportError) -> str:

@@ -98,7 +98,8 @@ def timeouts_of(topology: Topology) -> dict[str, int]:
 def require_usable(topology: Topology) -> Topology:
     """Return the topology; raise for an unknown profile, timeout or service. Every command begins with this."""
     timeouts_of(topology)
-    must_be_provided(topology)
+    if topology.services:  # importing all services takes a tenth of a quick command's time
+        must_be_provided(topology)
     return topology
 
 

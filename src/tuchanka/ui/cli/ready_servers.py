@@ -9,10 +9,11 @@ from psycopg.conninfo import conninfo_to_dict
 from tuchanka.api.opening import open_as_described
 from tuchanka.api.running import run
 from tuchanka.base.findings import Finding
-from tuchanka.base.waiting import together
+from tuchanka.base.waiting import both, together
 from tuchanka.cluster.contract.stack import stack_of
+from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.health import list_problems
-from tuchanka.cluster.state import InstanceState
+from tuchanka.cluster.state import ClusterState, InstanceState
 from tuchanka.measure.client.target import Target
 from tuchanka.measure.session.facts import Seen
 from tuchanka.measure.session.look import Visit, examine, look
@@ -20,6 +21,7 @@ from tuchanka.measure.session.ready import Readiness, add_dependencies
 from tuchanka.measure.session.remote_psql import RemotePsql
 from tuchanka.node.postgres.identity import STOP_IT, describe_other_server
 from tuchanka.postgres.dependencies import read_inventory
+from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Topology
 from tuchanka.ui.cli.adopted import choose_instance
 from tuchanka.ui.cli.context import call_of
@@ -34,25 +36,18 @@ def check_servers(
     """Return whether the standbys of ``conninfo``'s instance could take over; by SSH, unless the user names hosts."""
     instance, rest = choose_instance(topology, conninfo)
     servers = open_as_described(call_of(context))
+    clusters = () if topology.adopted else topology.clusters
     if instance is None or nodes:
-        readiness = run(look(nodes or Target.of(rest).every()))
+        asking = look(nodes or Target.of(rest).every())
     else:
-        database = str(conninfo_to_dict(rest).get("dbname", "postgres"))
-        visits = [
-            Visit(
-                Seen(node, str(topology.machine(node).address)), RemotePsql(servers.machine(node), instance, database)
-            )
-            for node in instance.nodes
-        ]
-        readiness = run(examine(visits, instance))
-        running = [visit.seen.name for visit in visits if visit.seen.identity]
-        inventories = run(together(*(read_inventory(servers.machine(node), instance) for node in running)))
-        readiness = add_dependencies(
-            readiness, next(iter(readiness.primaries), None), dict(zip(running, inventories, strict=True))
-        )
+        asking = _ask_by_ssh(servers, instance, str(conninfo_to_dict(rest).get("dbname", "postgres")))
+
+    async def observe() -> Sequence[ClusterState]:
+        return await together(*(stack_of(cluster).observe(servers, cluster, thorough=True) for cluster in clusters))
+
+    readiness, states = run(both(asking, observe()))
     problems = list(readiness.problems)
-    for cluster in () if topology.adopted else topology.clusters:
-        state = run(stack_of(cluster).observe(servers, cluster, thorough=True))
+    for cluster, state in zip(clusters, states, strict=True):
         problems += (finding for observed in state.instances for finding in _find_neighbours(observed))
         if instance and instance in cluster.instances:
             vips = tuple(vip for vip in state.vips if vip.instance == instance.name)
@@ -63,6 +58,23 @@ def check_servers(
                 if problem.code not in NEIGHBOUR_CODES
             )
     return replace(readiness, problems=tuple(problems))
+
+
+async def _ask_by_ssh(servers: Deployment, instance: Instance, database: str) -> Readiness:
+    """Return what the servers of an instance say, and which of the primary's files the standbys lack."""
+    visits = [
+        Visit(
+            Seen(node, str(servers.topology.machine(node).address)),
+            RemotePsql(servers.machine(node), instance, database),
+        )
+        for node in instance.nodes
+    ]
+    readiness = await examine(visits, instance)
+    running = [visit.seen.name for visit in visits if visit.seen.identity]
+    inventories = await together(*(read_inventory(servers.machine(node), instance) for node in running))
+    return add_dependencies(
+        readiness, next(iter(readiness.primaries), None), dict(zip(running, inventories, strict=True))
+    )
 
 
 def _find_neighbours(instance: InstanceState) -> Iterator[Finding]:
