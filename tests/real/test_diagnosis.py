@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import pexpect
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
@@ -92,6 +93,19 @@ def scrape(lab: RealLab, node: str) -> dict[str, list]:
     families = [] if "HTTP Error 503" in text else [*text_string_to_metric_families(text)]
     assert len(families) == len({family.name for family in families})
     return {family.name: family.samples for family in families}
+
+
+def test_ctrl_c_in_psql_cancels_only_the_query(lab: RealLab) -> None:
+    program, *words = lab.argv("psql", INSTANCE)
+    with pexpect.spawn(program, words, timeout=HANGS_S) as terminal:
+        terminal.expect("=# ")
+        terminal.sendline("select pg_sleep(600);")
+        sleeping = "select count(*) from pg_stat_activity where wait_event = 'PgSleep'"
+        wait_for(lambda: lab.sql(lab.primary, sleeping) == "1", "the query")
+        terminal.sendintr()
+        terminal.expect("canceling statement")
+        terminal.sendline("select 1000000 + 1;")
+        terminal.expect("1000001")
 
 
 def test_a_new_instance_logs_slow_statements_without_parameters_or_passwords(lab: RealLab) -> None:

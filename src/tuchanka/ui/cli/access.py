@@ -1,23 +1,21 @@
 """Commands that get into machines: exec, ssh, and what other programs need to get there."""
 
 import os
-import subprocess
 import sys
 from typing import Annotated
 
 import typer
 
 from tuchanka.api.opening import load_topology, open_as_described, open_lab
-from tuchanka.api.running import run
 from tuchanka.base.child_environment import make_environment
 from tuchanka.base.errors import InputError
 from tuchanka.base.files import write_atomically
-from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.cluster.deployment import secrets
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.system import hosts as hosts_file
 from tuchanka.topology.links import find_client_address
 from tuchanka.ui.cli.context import call_of
+from tuchanka.ui.cli.interactive import run_interactively
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show_json
 
@@ -43,14 +41,7 @@ def execute(
         hint = "run 'tuchanka exec NODE -- COMMAND…'"
         raise InputError("there is no command after --", hint=hint, code="command-missing")
     deployment = open_as_described(call_of(context))
-    environment = {**ENVIRONMENT, "TERM": os.environ.get("TERM", "dumb")}
-    inside = run(deployment.machine(node).interactive_command(words))
-    raise typer.Exit(_status(subprocess.run(inside, env=environment, check=False).returncode))
-
-
-def _status(returned: int) -> int:
-    """Convert a subprocess's return code to a shell's exit status: 128 + N after signal N."""
-    return returned if returned >= 0 else 128 - returned
+    raise typer.Exit(run_interactively(deployment.machine(node), words))
 
 
 def _config(lab: Lab) -> str:

@@ -8,7 +8,6 @@ import getopt
 import io
 import os
 import re
-import subprocess
 import tarfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
@@ -17,8 +16,8 @@ from pathlib import Path
 
 from tuchanka.api.running import run
 from tuchanka.base.errors import InputError
-from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.machines.base import Node
+from tuchanka.ui.cli.interactive import run_interactively
 
 LIMIT_BYTES = 100 * 2**20
 """The most that all scripts together, or one output file, may take of the node's disk."""
@@ -118,11 +117,8 @@ def _add_references(inputs: dict[str, bytes], script: bytes, script_directory: P
 
 def run_among_files(node: Node, command: Sequence[str], invocation: Invocation) -> int:
     """Run psql's ``command`` on the node with the invocation's arguments and files; return its exit status."""
-    environment = {**ENVIRONMENT, "TERM": os.environ.get("TERM", "dumb")}
     with _lend_files(node, invocation) as beginning:
-        argv = run(node.interactive_command([*beginning, *command, *invocation.arguments]))
-        status = subprocess.run(argv, env=environment, check=False).returncode
-    return status if status >= 0 else 128 - status
+        return run_interactively(node, [*beginning, *command, *invocation.arguments])
 
 
 @contextmanager

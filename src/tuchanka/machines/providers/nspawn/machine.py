@@ -161,6 +161,11 @@ class NspawnMachine(LabMachine, Executor):
         """Return the command of this host that runs ``argv`` in the machine; both die with their parent."""
         return self._command(await self._find_leader(), argv, None, self.exec_group("user"))
 
+    async def interactive_command(self, argv: Sequence[str]) -> list[str]:
+        """Return ``command`` with an nsenter that outlives Ctrl-C, because its end would kill the program."""
+        inside = ["env", "--default-signal=INT", "setpriv", "--", *argv]  # env would interpret a first word A=B
+        return ["env", "--ignore-signal=INT", *await self.command(inside)]
+
     def exec_group(self, name: str) -> str:
         """Return the control group for a command that comes from outside: below the machine's limits."""
         return f"{self.lab.group}/{self.name}/exec/{name}"
