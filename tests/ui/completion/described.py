@@ -63,8 +63,8 @@ def _described(command: Any, name: str) -> dict[str, Any]:
 
 
 def _short(text: str | None) -> str:
-    """Return the first sentence, without markup and example."""
-    return re.split(r"[:.](?:\s|$)", MARKUP.sub("", text or ""), maxsplit=1)[0]
+    """Return the first sentence up to a colon outside parentheses, without markup and example."""
+    return re.split(r"(?<!e\.g)[:.](?![^(]*\))(?:\s|$)", MARKUP.sub("", text or ""), maxsplit=1)[0]
 
 
 def _kind(command: str, parameter: TyperArgument | TyperOption) -> str:

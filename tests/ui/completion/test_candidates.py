@@ -49,6 +49,11 @@ def test_what_can_come_next(line: str, found: set[str]) -> None:
     assert {*candidates(line.split(" "))} == found
 
 
+def test_descriptions_are_not_cut_inside_a_phrase() -> None:
+    assert candidates(["restore"])["restore"].endswith("(alias: rejoin)")
+    assert candidates(["serve", "--url"])["--url"].endswith("e.g. of a proxy")
+
+
 def test_names_come_from_the_default_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("TUCHANKA_TOPOLOGY")
