@@ -37,29 +37,31 @@ MARKUP = re.compile(r"\[/?[a-z]*\]")
 def commands() -> dict[str, Any]:
     """Return the program with its commands, for ``completion``.
 
-    Each has its ``help`` in short, ``options`` (name → ``help`` and the kind of its ``value``, empty for a switch),
-    ``arguments`` (the kind of each; ``*`` at the last: any number of them) and ``commands`` of its own.
-    A top-level command also has its ``summary`` for ``tuchanka --help``.
+    Each has its ``help`` in short, ``options`` (name → help), ``values`` (option → the kind of its value, unless it
+    is a switch), ``arguments`` (the kind of each; ``*`` at the last: any number of them) and ``commands`` of its own.
+    What is empty is left out.
     """
     return _described(get_command(program()), "")
 
 
 def _described(command: Any, name: str) -> dict[str, Any]:
-    options = [one for one in command.params if isinstance(one, TyperOption)]
+    options = {
+        word: one
+        for one in command.params
+        if isinstance(one, TyperOption)
+        for word in one.opts
+        if word.startswith("--")
+    }
     arguments = [one for one in command.params if isinstance(one, TyperArgument)]
     below = command.commands if isinstance(command, TyperGroup) else {}
-    return {
+    described = {
         "help": _short(command.help),
-        **({"summary": command.help.partition("\n\n")[0]} if name and " " not in name else {}),
-        "options": {
-            word: {"help": _short(one.help), "value": "" if one.is_flag else _kind(name, one)}
-            for one in options
-            for word in one.opts
-            if word.startswith("--")
-        },
+        "options": {word: _short(one.help) for word, one in options.items()},
+        "values": {word: _kind(name, one) for word, one in options.items() if not one.is_flag},
         "arguments": [_kind(name, one) + ("*" if one.nargs == -1 else "") for one in arguments],
         "commands": {word: _described(one, f"{name} {word}".strip()) for word, one in below.items()},
     }
+    return {key: value for key, value in described.items() if value}
 
 
 def _short(text: str | None) -> str:

@@ -66,19 +66,19 @@ def format_all_commands() -> str:
     program = json.loads((Path(__file__).parents[1] / "completion" / "commands.json").read_text(encoding="utf-8"))
     parts = [f"{PURPOSE}\nUsage: tuchanka [OPTIONS] COMMAND [ARGUMENTS]"]
     for task, names in TASKS.items():
-        summaries = {name: program["commands"][name]["summary"] for name in names.split()}
-        parts.append(_format_list(task, summaries.items(), indent=15))
+        summaries = ((name, program["commands"][name]["help"]) for name in names.split())
+        parts.append(_format_list(task, summaries, indent=15))
     values = {"--lab": " DIR", "--topology": " FILE"}
-    options = ((name + values.get(name, ""), f"{option['help']}.") for name, option in program["options"].items())
+    options = ((name + values.get(name, ""), text) for name, text in program["options"].items())
     parts += [_format_list("Options", options, indent=22), textwrap.fill(ENDING, WIDTH)]
     return "\n\n".join(parts) + f"\n    man {shlex.quote(str(MAN_PAGE))}\n"
 
 
 def _format_list(heading: str, rows: Iterable[tuple[str, str]], *, indent: int) -> str:
-    """Return a heading and its rows, each a name and a description that begins at the column ``indent``."""
+    """Return a heading and its rows, each a name and a sentence that begins at the column ``indent``."""
     lines = (
         textwrap.fill(
-            _remove_markup(text),
+            f"{text}.",
             WIDTH,
             initial_indent=f"  {name}".ljust(indent),
             subsequent_indent=" " * indent,

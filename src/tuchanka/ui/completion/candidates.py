@@ -11,7 +11,7 @@ from tuchanka.ui.default_file import find_default_file
 
 HERE = Path(__file__).parent
 COMMANDS = HERE / "commands.json"
-"""Every command with its options and arguments, made from the program by a test."""
+"""Every command with its options and arguments, made from the program by tests/ui/completion/described.py."""
 BUILT_IN = HERE.parents[1] / "topology" / "default.toml"
 LABS = Path("/var/lib/tuchanka")
 
@@ -21,27 +21,28 @@ Candidates = Mapping[str, str]
 
 def candidates(words: Sequence[str]) -> dict[str, str]:
     """Return what the last of the words can be, which may be empty or half written; nothing where it is a file."""
-    command: dict[str, Any] = json.loads(COMMANDS.read_text(encoding="utf-8"))
-    everywhere = command["options"]
+    program: dict[str, Any] = json.loads(COMMANDS.read_text(encoding="utf-8"))
     *before, begun = words
-    asked, taken = "", 0
+    command, asked, taken = program, "", 0
     for word in before:
         if asked:
             asked = ""
-        elif word in (options := everywhere | command["options"]):
-            asked = options[word]["value"]
-        elif word in command["commands"]:
+        elif word in command.get("options", ()):
+            asked = command.get("values", {}).get(word, "")
+        elif word in program["values"]:
+            asked = program["values"][word]
+        elif word in command.get("commands", ()):
             command, taken = command["commands"][word], 0
         elif not word.startswith("-"):
             taken += 1
     if asked:
         found = _values(asked, before)
     elif begun.startswith("-"):
-        found = {name: one["help"] for name, one in (command["options"] | everywhere).items()}
-    elif command["commands"]:
+        found = command.get("options", {}) | program["options"]
+    elif "commands" in command:
         found = {name: one["help"] for name, one in command["commands"].items()}
     else:
-        arguments = command["arguments"]
+        arguments = command.get("arguments", [])
         last = len(arguments) - 1
         many = last >= 0 and arguments[last].endswith("*")
         place = min(taken, last) if many else taken
