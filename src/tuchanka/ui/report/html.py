@@ -4,14 +4,13 @@ import math
 import os
 import re
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from itertools import groupby
 from urllib.parse import quote
 
 import jinja2
 from markupsafe import Markup
 
-from tuchanka.measure.analysis.verdict import PhaseSum, Verdict
+from tuchanka.measure.analysis.verdict import Verdict
 from tuchanka.measure.events.kinds import WORDS
 from tuchanka.ui.diagram.draw import svg
 from tuchanka.ui.diagram.plan import planned
@@ -36,13 +35,12 @@ from tuchanka.ui.report.measured import HEAD, MEANS, is_measured, measured
 from tuchanka.ui.report.nodes import NODES_HEAD
 from tuchanka.ui.report.other_systems import OtherFigure
 from tuchanka.ui.report.runs import Report, ReportedTrial
-from tuchanka.ui.report.story import Story, story
+from tuchanka.ui.report.story import story
 from tuchanka.ui.report.summary import totals
 from tuchanka.ui.report.tables import (
     HABITS_HEAD,
     LOAD_HEAD,
     LOAD_NOTE,
-    GroupRow,
     fencing_line,
     fencing_rows,
     group_rows,
@@ -50,8 +48,8 @@ from tuchanka.ui.report.tables import (
     loads_of_groups,
     tally,
 )
-from tuchanka.ui.report.transactions import Transactions, transactions
-from tuchanka.ui.report.wording import Figure, clean, count_results, seconds, title
+from tuchanka.ui.report.transactions import transactions
+from tuchanka.ui.report.wording import clean, count_results, seconds, title
 from tuchanka.ui.svg import element
 
 # So few trials are read one after the other: they lie open.
@@ -88,38 +86,6 @@ _STATIC = jinja2.Environment(loader=jinja2.PackageLoader("tuchanka.ui.report", "
 _STACKS = re.compile(r'(<table class="[^"]*\bstacks\b.*?</thead>)(.*?</table>)', re.DOTALL)
 _HEADING = re.compile(r"<th[^>]*>(.*?)</th>", re.DOTALL)
 _ROW, _CELL, _TAG = re.compile(r"<tr.*?</tr>", re.DOTALL), re.compile(r"<t[dh](?=[ >])"), re.compile(r"<[^>]*>")
-
-
-@dataclass(frozen=True, slots=True)
-class _Cluster:
-    """What the template shows of one cluster."""
-
-    name: str
-    rows: list[GroupRow]
-    distributions: Markup | None
-    anatomy: Markup | None
-    offs: list[tuple[Group, PhaseSum]]
-    points: tuple[list[str], list[tuple[Group, list[str]]]]
-    picture: Markup | None
-
-
-@dataclass(frozen=True, slots=True)
-class _Shown:
-    """What the template shows of one trial."""
-
-    verdict: Verdict
-    title: str
-    source: str
-    chart: Markup | None
-    overview: Markup | None
-    bars: Markup | None
-    rows: list[phases.Row]
-    points: list[tuple[str, str]]
-    fenced: list[tuple[bool, str]]
-    figures: list[Figure]
-    evidence: list[tuple[str, str]]
-    story: Story
-    transactions: list[Transactions]
 
 
 def render_html(report: Report) -> str:
@@ -258,17 +224,17 @@ def _describe_longest_outage(verdicts: Sequence[Verdict]) -> str:
     return f"write outage {seconds(longest)} at most" if longest else "no write outage"
 
 
-def _cluster(report: Report, name: str, groups: list[Group]) -> _Cluster:
+def _cluster(report: Report, name: str, groups: list[Group]) -> dict[str, object]:
     """Build the template's data for the cluster ``name``: the table and charts of its trials, and its diagram."""
-    return _Cluster(
-        name=clean(name),
-        rows=group_rows(groups),
-        distributions=distribution_chart(groups, {group.key: _named_figures(report, group) for group in groups}),
-        anatomy=phases.median_bars(groups),
-        offs=phases.offs(groups),
-        points=phases.median_points(groups),
-        picture=_picture(report, name),
-    )
+    return {
+        "name": clean(name),
+        "rows": group_rows(groups),
+        "distributions": distribution_chart(groups, {group.key: _named_figures(report, group) for group in groups}),
+        "anatomy": phases.median_bars(groups),
+        "offs": phases.offs(groups),
+        "points": phases.median_points(groups),
+        "picture": _picture(report, name),
+    }
 
 
 def _roles(groups: tuple[Group, ...]) -> list[str]:
@@ -316,25 +282,25 @@ def _by_run(report: Report) -> list[tuple[str, list[Difference]]]:
     return [(name, list(of_run)) for name, of_run in groupby(differences(report), key=lambda one: one.key.run)]
 
 
-def _shown(report: Report, trial: ReportedTrial) -> _Shown:
+def _shown(report: Report, trial: ReportedTrial) -> dict[str, object]:
     """Build the template's data for one trial; in a very large report, a passed trial gets fewer charts."""
     verdict = trial.verdict
     whole = not verdict.recovered or len(report.verdicts) <= SHORT
-    return _Shown(
-        verdict=verdict,
-        title=title(verdict),
-        source=clean(f"trial {trial.own} of {trial.run}") if trial.run else "",
-        chart=timeline(trial.recorded, verdict),
-        overview=overview(trial.recorded, verdict) if whole else None,
-        bars=phases.bars(verdict) if whole else None,
-        rows=phases.rows(verdict),
-        points=phases.points(verdict),
-        fenced=[(fencing.well, fencing_line(fencing)) for fencing in verdict.fencing],
-        figures=details(verdict),
-        evidence=list(_evidence(report, trial)),
-        story=story(trial),
-        transactions=transactions(trial.recorded.transactions),
-    )
+    return {
+        "verdict": verdict,
+        "title": title(verdict),
+        "source": clean(f"trial {trial.own} of {trial.run}") if trial.run else "",
+        "chart": timeline(trial.recorded, verdict),
+        "overview": overview(trial.recorded, verdict) if whole else None,
+        "bars": phases.bars(verdict) if whole else None,
+        "rows": phases.rows(verdict),
+        "points": phases.points(verdict),
+        "fenced": [(fencing.well, fencing_line(fencing)) for fencing in verdict.fencing],
+        "figures": details(verdict),
+        "evidence": list(_evidence(report, trial)),
+        "story": story(trial),
+        "transactions": transactions(trial.recorded.transactions),
+    }
 
 
 def _evidence(report: Report, trial: ReportedTrial) -> Iterator[tuple[str, str]]:
