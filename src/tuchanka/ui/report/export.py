@@ -6,7 +6,6 @@ from dataclasses import dataclass, field
 from typing import Any
 from xml.etree import ElementTree
 
-from prometheus_client import CollectorRegistry
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.openmetrics.exposition import generate_latest
 from prometheus_client.registry import Collector
@@ -82,7 +81,8 @@ def _inside(trial: ReportedTrial) -> Iterator[Span]:
 
 def trace_events(trial: ReportedTrial) -> dict[str, Any]:
     """Return a trial in Chrome's Trace Event Format: a row per span, and the test writes and reads as counters."""
-    whole, *inside = all_spans = spans(trial)
+    all_spans = spans(trial)
+    whole = all_spans[0]
 
     def at(t: float) -> float:
         return round((t - whole.begin) * 1e6, 1)
@@ -102,7 +102,7 @@ def trace_events(trial: ReportedTrial) -> dict[str, Any]:
             "dur": round((span.end - span.begin) * 1e6, 1),
             "args": dict(span.attributes),
         }
-        for row, span in enumerate([whole, *inside])
+        for row, span in enumerate(all_spans)
     ]
     events += [
         {"ph": "i", "name": name, "pid": 1, "tid": 0, "ts": at(t), "s": "p"} for name, t in whole.moments.items()
@@ -194,47 +194,30 @@ def _attribute(key: str, value: str | float | bool) -> dict[str, Any]:
 
 @dataclass(frozen=True, slots=True)
 class Metric:
-    """A gauge; ``value`` gives None where a trial has none."""
+    """A gauge, whose ``name`` ends in its unit; ``value`` gives None where a trial has none."""
 
     name: str
     help: str
     value: Callable[[Verdict], float | None]
-    unit: str = ""
 
 
 METRICS = (
-    Metric(
-        "writes_away_seconds",
-        "Write downtime; +Inf if writes never came back.",
-        lambda verdict: verdict.write_outage_s,
-        "seconds",
-    ),
-    Metric(
-        "reads_away_seconds",
-        "Downtime of fresh reads through the standby VIPs.",
-        lambda verdict: verdict.read_outage_s,
-        "seconds",
-    ),
+    Metric("writes_away_seconds", "Write downtime; +Inf if writes never came back.", lambda one: one.write_outage_s),
+    Metric("reads_away_seconds", "Downtime of fresh reads through the standby VIPs.", lambda one: one.read_outage_s),
     Metric("commits_acknowledged", "Commits that were acknowledged.", lambda one: one.commits.acknowledged),
     Metric("commits_lost", "Acknowledged commits that were lost.", lambda one: one.commits.lost),
     Metric(
         "repair_seconds",
         "Time from the start of the restore until the cluster was healthy.",
         lambda one: one.restoration.restored_s,
-        "seconds",
     ),
     Metric("recovered", "1 if every promise was kept.", lambda one: float(one.recovered)),
 )
 
 
-def _rate(part: str) -> Callable[[Verdict], float | None]:
-    """Return a getter of the background load's commit rate; ``part`` is "before", "during" or "after" the fault."""
-    return lambda one: served.per_second if (served := getattr(one.load, part, None)) else None
-
-
-def _p99(part: str) -> Callable[[Verdict], float | None]:
-    """Return a getter of the background load's p99 latency; ``part`` is "before", "during" or "after" the fault."""
-    return lambda one: served.p99_s if (served := getattr(one.load, part, None)) else None
+def _of_part(part: str, figure: str) -> Callable[[Verdict], float | None]:
+    """Return a getter of a figure of the background load; ``part`` is "before", "during" or "after" the fault."""
+    return lambda one: getattr(served, figure) if (served := getattr(one.load, part, None)) else None
 
 
 def _of_load(outcome: str) -> Callable[[Verdict], float | None]:
@@ -245,11 +228,11 @@ def _of_load(outcome: str) -> Callable[[Verdict], float | None]:
 PARTS = {"before": "before the fault", "during": "during the fault", "after": "while the cluster was repaired"}
 LOAD_METRICS = (
     *(
-        Metric(f"load_{part}_per_second", f"Acknowledged transactions of the load per second {when}.", _rate(part))
-        for part, when in PARTS.items()
-    ),
-    *(
-        Metric(f"load_{part}_p99_seconds", f"99th percentile latency {when}.", _p99(part), "seconds")
+        Metric(f"load_{part}_{name}", f"{what} {when}.", _of_part(part, figure))
+        for name, what, figure in (
+            ("per_second", "Acknowledged transactions of the load per second", "per_second"),
+            ("p99_seconds", "99th percentile latency", "p99_s"),
+        )
         for part, when in PARTS.items()
     ),
     Metric("load_commits_acknowledged", "Commits of the load that were acknowledged.", _of_load("acknowledged")),
@@ -263,9 +246,7 @@ LABELS = ("run", "cluster", "instance", "fault", "target", "role", "trial")
 
 def openmetrics(report: Report) -> str:
     """Return every figure of every trial, with its cluster, instance, fault and target as labels."""
-    registry = CollectorRegistry()
-    registry.register(_Trials(report))
-    text: bytes = generate_latest(registry)  # type: ignore[no-untyped-call]
+    text: bytes = generate_latest(_Trials(report))  # type: ignore[no-untyped-call]
     return text.decode()
 
 
@@ -284,7 +265,8 @@ class _Trials(Collector):
         yield family
         loaded = any(verdict.load for verdict in self.report.verdicts)
         for metric in (*METRICS, *(LOAD_METRICS if loaded else ())):
-            family = GaugeMetricFamily(f"tuchanka_trial_{metric.name}", metric.help, labels=LABELS, unit=metric.unit)
+            unit = "seconds" if metric.name.endswith("_seconds") else ""
+            family = GaugeMetricFamily(f"tuchanka_trial_{metric.name}", metric.help, labels=LABELS, unit=unit)
             for run in self.report.runs:
                 for trial in run.trials:
                     value, subject = metric.value(trial.verdict), trial.verdict.subject
