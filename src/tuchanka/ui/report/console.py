@@ -26,7 +26,7 @@ from tuchanka.ui.report.tables import (
     LOAD_HEAD,
     LoadRow,
     fencing_line,
-    group_rows,
+    group_row,
     list_habit_rows,
     loads_of_groups,
     loads_of_trials,
@@ -199,7 +199,7 @@ def groups_table(report: Report) -> RenderableType:
     writes = ("write outage\nmedian", "95 % interval", "worst", "predicted")
     figures = ("trials", *writes, "read outage\nmedian", "lost", "result")
     table = _make_table(f"{len(report.verdicts)} trials", ("cluster", "fault", "target"), figures)
-    for one in group_rows(groups_of(report)):
+    for one in map(group_row, groups_of(report)):
         table.add_row(
             *map(Text, (one.cluster, one.fault, one.target)),
             *(one.trials, one.away, one.interval, one.worst, one.predicted, one.reads_away),

@@ -138,16 +138,15 @@ class Key:
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """Trials of one kind. ``writes`` and ``reads`` are the reactions, in seconds, of those that have one.
+    """Trials of one kind. ``writes`` are the write outages, in seconds, of those that have one.
 
-    ``write_spread`` and ``read_spread`` are the same in short. ``lost`` is None where one trial's loss is unknown;
-    ``judged`` is how many acknowledged commits were looked for.
+    ``write_spread`` is the same in short, and ``read_spread`` that of the reads. ``lost`` is None where one trial's
+    loss is unknown; ``judged`` is how many acknowledged commits were looked for.
     """
 
     key: Key
     trials: tuple[ReportedTrial, ...]
     writes: tuple[float, ...]
-    reads: tuple[float, ...]
     write_spread: Spread | None
     read_spread: Spread | None
     lost: int | None
@@ -187,10 +186,8 @@ def _grouped(trials: Sequence[ReportedTrial], run: str) -> tuple[Group, ...]:
     """Group trials by cluster, fault and target role, in that order; ``run`` becomes a part of each group's key."""
     by_key: dict[Key, list[ReportedTrial]] = {}
     for trial in trials:
-        verdict = trial.verdict
-        by_key.setdefault(
-            Key(verdict.subject.cluster, verdict.subject.fault, verdict.subject.target_role, run), []
-        ).append(trial)
+        subject = trial.verdict.subject
+        by_key.setdefault(Key(subject.cluster, subject.fault, subject.target_role, run), []).append(trial)
     return tuple(_group(key, by_key[key]) for key in sorted(by_key))
 
 
@@ -205,7 +202,6 @@ def _group(key: Key, trials: list[ReportedTrial]) -> Group:
         key=key,
         trials=tuple(trials),
         writes=writes,
-        reads=reads,
         write_spread=spread(writes),
         read_spread=spread(reads),
         lost=sum(known) if len(known) == len(lost) else None,

@@ -43,7 +43,7 @@ from tuchanka.ui.report.tables import (
     LOAD_NOTE,
     fencing_line,
     fencing_rows,
-    group_rows,
+    group_row,
     list_habit_rows,
     loads_of_groups,
     tally,
@@ -228,7 +228,7 @@ def _cluster(report: Report, name: str, groups: list[Group]) -> dict[str, object
     """Build the template's data for the cluster ``name``: the table and charts of its trials, and its diagram."""
     return {
         "name": clean(name),
-        "rows": group_rows(groups),
+        "rows": [*map(group_row, groups)],
         "distributions": distribution_chart(groups, {group.key: _named_figures(report, group) for group in groups}),
         "anatomy": phases.median_bars(groups),
         "offs": phases.offs(groups),

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 
 from tuchanka.ui.report.compare import differences, helper_gains
 from tuchanka.ui.report.drill import OBJECTIVES_HEAD, drill_records, notes, summarize_application
-from tuchanka.ui.report.groups import figures_elsewhere, groups_of
+from tuchanka.ui.report.groups import Group, figures_elsewhere, groups_of
 from tuchanka.ui.report.measured import HEAD as OUTAGES
 from tuchanka.ui.report.measured import is_measured, measured
 from tuchanka.ui.report.runs import Report
@@ -12,9 +12,8 @@ from tuchanka.ui.report.tables import (
     HABITS_HEAD,
     LOAD_HEAD,
     LOAD_NOTE,
-    GroupRow,
     fencing_rows,
-    group_rows,
+    group_row,
     list_habit_rows,
     loads_of_groups,
 )
@@ -58,10 +57,7 @@ def render_markdown(report: Report) -> str:
     groups = groups_of(report)
     others = report.other_systems
     head = (*HEAD, *(escape_text(one.name) for one in others))
-    rows = [
-        _row(row) + [str(figure or "") for figure in figures_elsewhere(report, group)]
-        for row, group in zip(group_rows(groups), groups, strict=True)
-    ]
+    rows = [_row(group) + [str(figure or "") for figure in figures_elsewhere(report, group)] for group in groups]
     parts = [f"# {escape_text(when(report))}", ""]
     parts += [f"{escape_text(note)}\n" for note in (report.incomplete, *notes(report)) if note]
     parts += [*_ground(report), "", *format_table(head, rows)]
@@ -85,13 +81,9 @@ def render_markdown(report: Report) -> str:
             for one in differences(report)
         ]
         helper_lines = [line for one in helper_gains(report) for line in (escape_text(str(one)), "")]
-        parts += [
-            "",
-            f"## Compared with {escape_text(report.runs[0].name)}",
-            "",
-            *helper_lines,
-            *format_table(head, rows),
-        ]
+        parts += _section(
+            f"Compared with {escape_text(report.runs[0].name)}", *helper_lines, *format_table(head, rows)
+        )
     fenced = fencing_rows(groups)
     if fenced:
         head = ("cluster", "fault", "target", "fenced by", "times", "took, median", "longest", "failed")
@@ -105,16 +97,16 @@ def render_markdown(report: Report) -> str:
             ]
             for one in fenced
         ]
-        parts += ["", "## How nodes were fenced", "", *format_table(head, rows), "", FENCING_NOTE]
+        parts += _section("How nodes were fenced", *format_table(head, rows), "", FENCING_NOTE)
     if loads := loads_of_groups(groups):
         rows = [[escape_text(one.name), *one.cells] for one in loads]
-        parts += ["", "## Under load", "", *format_table(("trials", *LOAD_HEAD), rows), "", LOAD_NOTE]
+        parts += _section("Under load", *format_table(("trials", *LOAD_HEAD), rows), "", LOAD_NOTE)
     if habits := list_habit_rows(report.verdicts):
         rows = [[escape_text(cell) for cell in (row.name, *row.cells)] for row in habits]
-        parts += ["", "## Habits of the load", "", *format_table(HABITS_HEAD, rows)]
+        parts += _section("Habits of the load", *format_table(HABITS_HEAD, rows))
     failed = [one for one in report.verdicts if not one.recovered]
     if failed:
-        parts += ["", "## Trials that did not pass", ""]
+        parts += _section("Trials that did not pass")
         parts += [f"- {one.subject.trial}: {escape_text(title(one))}: {escape_text(one.problem)}" for one in failed]
     return "\n".join([*parts, *_drill(report)]) + "\n"
 
@@ -134,7 +126,7 @@ def _measured(report: Report) -> str:
     if measurement.commits:
         parts += ["Commits: " + ", ".join(f"{value} {name}" for name, value in measurement.commits)]
     if measurement.problems:
-        parts += ["", "## Problems", "", *(f"- {escape_text(entry)}" for entry in measurement.problems)]
+        parts += _section("Problems", *(f"- {escape_text(entry)}" for entry in measurement.problems))
     return "\n".join([*parts, *_drill(report)]) + "\n"
 
 
@@ -142,21 +134,21 @@ def _drill(report: Report) -> list[str]:
     """Return the Markdown lines on the user's application, and on each drill's RTO and RPO results and steps."""
     parts = []
     if application := summarize_application(report.trials):
-        parts += [
-            "",
-            "## The application",
-            "",
-            f"{escape_text(application.line[0].upper() + application.line[1:])}.",
-            "",
-        ]
+        parts += _section(
+            "The application", f"{escape_text(application.line[0].upper() + application.line[1:])}.", ""
+        )
         parts += [f"- Error: {escape_text(error)}" for error in application.errors]
         parts += [f"- What helps: {escape_text(advice)}" for advice in application.advice]
     for record in drill_records(report):
         rows = [list(row.cells) for row in record.objectives]
-        parts += ["", f"## {escape_text(record.title)}", "", *format_table(OBJECTIVES_HEAD, rows), ""]
+        parts += _section(escape_text(record.title), *format_table(OBJECTIVES_HEAD, rows), "")
         parts += [f"- {name}: {escape_text(value)}" for name, value in (*record.facts, ("Command", record.command))]
         parts += [f"- {time} {escape_text(what)}" for time, what in record.steps]
     return parts
+
+
+def _section(heading: str, *lines: str) -> list[str]:
+    return ["", f"## {heading}", "", *lines]
 
 
 def _ground(report: Report) -> list[str]:
@@ -164,8 +156,9 @@ def _ground(report: Report) -> list[str]:
     return [f"- {escape_text(' · '.join(ground(run)))}" for run in report.runs if ground(run)]
 
 
-def _row(one: GroupRow) -> list[str]:
+def _row(group: Group) -> list[str]:
     """Return the Markdown cells of a group of trials in the summary table; a result that isn't good is bold."""
+    one = group_row(group)
     return [
         *map(escape_text, (one.cluster, one.fault, one.target)),
         *(one.trials, one.away, one.interval, one.middle, one.worst, one.predicted, one.reads_away, one.lost_of),

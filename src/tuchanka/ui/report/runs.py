@@ -153,24 +153,18 @@ def run_of(
     for index, recorded in enumerate(records):
         note(f"judging trial {index + 1} of {len(records)}")
         verdict = judge_trial(recorded, rules)
-        number = verdict.subject.trial if first is None else first + index
-        evidence = _files(folder / EVIDENCE / f"trial-{verdict.subject.trial}")
-        trials.append(
-            ReportedTrial(
-                name,
-                verdict.subject.trial,
-                recorded,
-                replace(verdict, subject=replace(verdict.subject, trial=number)),
-                evidence,
-            )
-        )
+        own = verdict.subject.trial
+        subject = replace(verdict.subject, trial=own if first is None else first + index)
+        evidence = _files(folder / EVIDENCE / f"trial-{own}")
+        trials.append(ReportedTrial(name, own, recorded, replace(verdict, subject=subject), evidence))
+    clock = next((event for event in history if isinstance(event, Clock)), None)
     return Run(
         name=name,
         started=next((event for event in history if isinstance(event, RunStarted)), None),
-        began=_wall_clock(history),
+        began=_wall_clock(clock) if clock else "",
         topology=load_recorded_topology(folder / TOPOLOGY),
         trials=tuple(trials),
-        wall_offset_s=next((event.wall - event.t for event in history if isinstance(event, Clock)), 0.0),
+        wall_offset_s=clock.wall - clock.t if clock else 0.0,
         gap=_describe_gap(history, records),
     )
 
@@ -205,11 +199,8 @@ def _files(folder: Path) -> tuple[Path, ...]:
     return tuple(sorted(path for path in folder.rglob("*") if path.is_file()))
 
 
-def _wall_clock(events: tuple[Event, ...]) -> str:
-    """Return when the run began, as text in UTC; empty if its events have no valid ``Clock``."""
-    clock = next((event for event in events if isinstance(event, Clock)), None)
-    if clock is None:
-        return ""
+def _wall_clock(clock: Clock) -> str:
+    """Return when the run began, as text in UTC; empty if the clock's time is not valid."""
     try:
         return f"{datetime.fromtimestamp(clock.wall, UTC):%Y-%m-%d %H:%M} UTC"
     except ValueError, OverflowError, OSError:

@@ -47,6 +47,12 @@ STOPS: Mapping[str, str] = {
 }
 """Why a machine stopped → what became of it."""
 
+RESUMED: Mapping[str, tuple[str, str]] = {
+    FIRST_WRITE: ("clients", "could write again"),
+    FIRST_READ: ("clients", "read fresh rows again through every standby VIP"),
+    REDUNDANT: ("every standby", "streams again: redundancy is restored"),
+}
+
 TROUBLE = re.compile(
     r"\b(error|fatal|panic|failed|failure|timed out|not permitted|no space left|refus\w+)\b", re.IGNORECASE
 )
@@ -109,16 +115,9 @@ def _happened(trial: ReportedTrial, injected: float) -> Iterator[Happening]:
     for one in recorded.alarms:
         if one.t >= injected and one.alarms and one.wrong and (recorded.healed is None or one.t < recorded.healed):
             yield Happening(one.t - injected, "alarm", clean(one.wrong[0]))
-    known = {
-        FIRST_WRITE: "could write again",
-        FIRST_READ: "read fresh rows again through every standby VIP",
-        REDUNDANT: "",
-    }
-    for point, what in known.items():
-        at = verdict.anatomy.points.get(point)
-        if at is not None:
-            who, words = ("clients", what) if what else ("every standby", "streams again: redundancy is restored")
-            yield Happening(since - injected + at, who, words)
+    for point, (who, what) in RESUMED.items():
+        if (at := verdict.anatomy.points.get(point)) is not None:
+            yield Happening(since - injected + at, who, what)
     if recorded.healed is not None:
         yield Happening(recorded.healed - injected, verdict.subject.fault, "was healed")
     if recorded.healthy:

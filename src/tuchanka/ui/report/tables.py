@@ -20,7 +20,6 @@ from tuchanka.ui.report.wording import (
     count_results,
     interval,
     latency,
-    loss,
     middle,
     reaction,
     seconds,
@@ -51,12 +50,7 @@ class GroupRow:
     tone: str
 
 
-def group_rows(groups: Iterable[Group]) -> list[GroupRow]:
-    """Return a formatted table row for each group of trials with the same cluster, fault and target role."""
-    return [_group_row(group) for group in groups]
-
-
-def _group_row(one: Group) -> GroupRow:
+def group_row(one: Group) -> GroupRow:
     """Format a group of trials as table cells; ``away`` and ``reads_away`` are the median write and read outages."""
     writes = one.write_spread
     return GroupRow(
@@ -73,7 +67,7 @@ def _group_row(one: Group) -> GroupRow:
         predicted=seconds(one.predicted_s),
         reads_away=away(one.read_spread),
         lost=count(one.lost),
-        lost_of=loss(one.lost, one.judged),
+        lost_of=f"{'unknown,' if one.lost is None else count(one.lost)} of {count(one.judged)}",
         safe=one.lost == 0,
         result=count_results(one.verdicts) or "recovered",
         tone=choose_tone(*(verdict.result for verdict in one.verdicts)),

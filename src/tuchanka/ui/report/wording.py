@@ -102,14 +102,7 @@ def middle(found: Spread | None) -> str:
 
 def _range(low: float, high: float) -> str:
     first, last = reaction(low), reaction(high)
-    if first == last:
-        return first
-    return f"{first.removesuffix(' s')} to {last}" if first.endswith(" s") else f"{first} to {last}"
-
-
-def loss(lost: int | None, judged: int) -> str:
-    """Return how many acknowledged commits were lost, of how many."""
-    return f"{count(lost)} of {count(judged)}" if lost is not None else f"unknown, of {count(judged)}"
+    return first if first == last else f"{first.removesuffix(' s')} to {last}"
 
 
 def describe_result(result: Result) -> str:

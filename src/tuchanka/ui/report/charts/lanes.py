@@ -182,13 +182,12 @@ def _lane(over: Chart, name: str, seen: list[Observation], y: float) -> Markup:
     return group(parts, transform=f"translate(0 {y:.0f})")
 
 
-def axis(over: Chart, y: float) -> Markup:
-    """Draw the SVG time axis of the chart ``over`` at the height ``y``, in seconds from the fault."""
-    at = [(tick, round(over.x(tick))) for tick in over.x.ticks()]
-    line = f"M{LEFT:.0f} 0H{RIGHT:.0f}" + "".join(f"M{x} 0v5" for _, x in at)
-    parts = [element("path", d=line, class_="base")]
-    parts += [element("text", f"{tick:g}", x=x, y=18) for tick, x in at]
-    parts.append(element("text", "seconds from the fault", x=(LEFT + RIGHT) / 2, y=34))
+def axis(scale: Scale, y: float, *captions: Markup, unit: str = "") -> Markup:
+    """Draw an SVG time axis at the height ``y``; ``unit`` follows the number of each tick."""
+    at = [(tick, round(scale(tick))) for tick in scale.ticks()]
+    line = f"M{scale.left:.0f} 0H{scale.right:.0f}" + "".join(f"M{x} 0v5" for _, x in at)
+    ticks = (element("text", f"{tick:g}{unit}", x=x, y=18) for tick, x in at)
+    parts = [element("path", d=line, class_="base"), *ticks, *captions]
     return group(parts, transform=f"translate(0 {y:.0f})", class_="axis mid")
 
 
@@ -242,7 +241,7 @@ def frame(title: str, over: Chart, parts: list[Markup], placed: list[tuple[float
         element("title", title),
         group(lines),
         *parts,
-        axis(over, y + 4),
+        axis(over.x, y + 4, element("text", "seconds from the fault", x=(LEFT + RIGHT) / 2, y=34)),
         group(labels),
         viewBox=f"0 0 {width:.0f} {y + 44:.0f}",
         class_="timeline",

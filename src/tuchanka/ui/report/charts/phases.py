@@ -7,7 +7,7 @@ from markupsafe import Markup
 
 from tuchanka.measure.analysis.phases import FIRST_WRITE, PHASES, POINTS
 from tuchanka.measure.analysis.verdict import PhaseSum, Verdict, is_off
-from tuchanka.ui.report.charts.lanes import Scale
+from tuchanka.ui.report.charts.lanes import Scale, axis
 from tuchanka.ui.report.groups import Group
 from tuchanka.ui.report.wording import NONE, clean, seconds, signed, why_no_reaction
 from tuchanka.ui.svg import element, group
@@ -122,8 +122,7 @@ def median_points(groups: Sequence[Group]) -> tuple[list[str], list[tuple[Group,
 
 def bars(verdict: Verdict) -> Markup | None:
     """Draw a trial's predicted and measured failover phases as two stacked SVG bars; None without any phase."""
-    predicted: dict[str, float | None] = dict(verdict.predicted)
-    both = [_Stack("", "predicted", predicted), _Stack("", "measured", verdict.anatomy.seconds)]
+    both = [_Stack("", "predicted", verdict.predicted), _Stack("", "measured", verdict.anatomy.seconds)]
     return _draw(both, names(verdict), f"Phases of trial {verdict.subject.trial}, predicted and measured", ONE)
 
 
@@ -177,15 +176,11 @@ def _draw(stacks: Sequence[_Stack], order: Sequence[str], title: str, look: _Loo
             parts.append(element("text", clean(stack.heading), x=4.0, y=y + look.bar / 2 + 4, class_="lane"))
         parts.append(_bar(stack, order, x, y, look))
         y += look.bar + look.gap
-    at = [(tick, round(x(tick))) for tick in x.ticks()]
-    line = f"M{look.left:.0f} 0H{RIGHT:.0f}" + "".join(f"M{place} 0v5" for _, place in at)
-    axis = [element("path", d=line, class_="base")]
-    axis += [element("text", f"{tick:g} s", x=place, y=18) for tick, place in at]
     return element(
         "svg",
         element("title", clean(title)),
         *parts,
-        group(axis, transform=f"translate(0 {y:.0f})", class_="axis mid"),
+        axis(x, y, unit=" s"),
         viewBox=f"0 0 {WIDTH:.0f} {y + 24:.0f}",
         class_="phases",
         role="img",

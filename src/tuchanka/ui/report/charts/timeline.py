@@ -71,8 +71,7 @@ def definitions() -> Markup:
 def _pattern(kind: str) -> Markup:
     """Return the SVG fill pattern that makes a block of test writes or reads of outcome ``kind`` look like bars."""
     beat = element("rect", x="0.13", width="0.74", height="2", class_=kind)
-    size = {"patternUnits": "userSpaceOnUse"}
-    return element("pattern", beat, id=f"beats-{kind}", width="1", height="2", **size)
+    return element("pattern", beat, id=f"beats-{kind}", width="1", height="2", patternUnits="userSpaceOnUse")
 
 
 def timeline(trial: TrialRecord, verdict: Verdict) -> Markup | None:
