@@ -17,7 +17,7 @@ from tuchanka.trials.acceptance.record import Acceptance
 from tuchanka.ui.cli.apply import TerminalReviewer
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import Globals, settings, worded
-from tuchanka.ui.cli.output import Agreed, confirm, new_folder, show, show_json
+from tuchanka.ui.cli.output import Agreed, confirm, new_folder, show, show_json, show_result
 from tuchanka.ui.report.acceptance import STEP_HEAD, convert_acceptance, format_step, render_acceptance
 
 STYLES = {"passed": "green", "failed": "red", "unfinished": "yellow", "not run": "dim"}
@@ -49,10 +49,7 @@ def accept_servers(
     listing = "steps of the test" + "".join(f"\n  {number}. {step}" for number, step in enumerate(steps, 1))
     if dry_run:
         deploy_topology(call, reviewer, dry_run=True)
-        if options.json:
-            show_json({"deployment": topology.name, "planned": steps})
-        else:
-            show(listing)
+        show_result(context, {"deployment": topology.name, "planned": steps}, listing)
         return
     call.frontend.inform(listing)
     if confirm([cluster.name for cluster in topology.clusters], yes or (), "deploy and reset"):

@@ -406,7 +406,5 @@ def archive_discard(
         chosen = cluster.instance(instance)
         with TerminalProgress() as progress:
             existed = run(archive.discard_aside(deployment, chosen, node, progress))
-    if settings(context).json:
-        show_json({"instance": instance, "node": node, "discarded": existed})
-    elif not existed:
-        show(f"{instance}: there is no temporary server on {node}")
+    lines = [] if existed else [f"{instance}: there is no temporary server on {node}"]
+    show_result(context, {"instance": instance, "node": node, "discarded": existed}, *lines)

@@ -14,7 +14,7 @@ from tuchanka.cluster.contract.restore import PlannedStep
 from tuchanka.manage.operations import up
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import AcceptLoss, settings
-from tuchanka.ui.cli.output import show, show_json
+from tuchanka.ui.cli.output import show, show_json, show_result
 from tuchanka.ui.cli.progress import MaxRate, TerminalProgress
 
 
@@ -107,8 +107,7 @@ def cluster_start(
     If a node's data is outdated, use [bold]up[/] instead, which excludes that node from the election.
     """
     start_cluster(call_of(context, yes=yes), cluster)
-    if settings(context).json:
-        show_json({"cluster": cluster, "running": True})
+    show_result(context, {"cluster": cluster, "running": True})
 
 
 @cluster_app.command("stop")
@@ -120,5 +119,4 @@ def cluster_stop(
         chosen = deployment.topology.cluster(cluster)
         with TerminalProgress() as progress:
             run(up.stop_cluster(deployment, chosen, progress))
-    if settings(context).json:
-        show_json({"cluster": cluster, "running": False})
+    show_result(context, {"cluster": cluster, "running": False})

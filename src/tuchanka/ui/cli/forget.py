@@ -9,8 +9,8 @@ from tuchanka.api.running import run
 from tuchanka.base.sizes import size
 from tuchanka.manage.apply.acting import kept
 from tuchanka.ui.cli.context import call_of
-from tuchanka.ui.cli.options import Yes, settings
-from tuchanka.ui.cli.output import show, show_json, sure
+from tuchanka.ui.cli.options import Yes
+from tuchanka.ui.cli.output import show_result, sure
 from tuchanka.ui.cli.progress import TerminalProgress
 
 
@@ -22,20 +22,14 @@ def forget(
     """Delete the data directories and lab machines that [bold]apply --prune[/] has set aside (alias: purge)."""
     with lock_deployment(call_of(context)) as deployment:
         leftovers = run(kept.find_leftovers(deployment))
-        if settings(context).json:
-            copies = [
-                {"machine": copy.machine, "folder": copy.folder, "bytes": copy.size_bytes}
-                for copy in leftovers.copies
-            ]
-            show_json({"copies": copies, "machines": leftovers.machines, "not_asked": [*map(str, leftovers.silent)]})
-        else:
-            lines = [f"{copy.machine}: {copy.folder} ({size(copy.size_bytes)})" for copy in leftovers.copies]
-            lines += (f"{name}: the whole machine" for name in leftovers.machines)
-            for line in (
-                *(lines or ["nothing is kept aside"]),
-                *(f"not checked: {error}" for error in leftovers.silent),
-            ):
-                show(line)
+        copies = [
+            {"machine": copy.machine, "folder": copy.folder, "bytes": copy.size_bytes} for copy in leftovers.copies
+        ]
+        data = {"copies": copies, "machines": leftovers.machines, "not_asked": [*map(str, leftovers.silent)]}
+        lines = [f"{copy.machine}: {copy.folder} ({size(copy.size_bytes)})" for copy in leftovers.copies]
+        lines += (f"{name}: the whole machine" for name in leftovers.machines)
+        unchecked = (f"not checked: {error}" for error in leftovers.silent)
+        show_result(context, data, *(lines or ["nothing is kept aside"]), *unchecked)
         if not dry_run:
             if leftovers.copies or leftovers.machines:
                 sure("delete the listed data permanently", yes=yes)

@@ -19,8 +19,8 @@ from tuchanka.manage.staging.refresh import has_copy, plan_refresh, refresh_copy
 from tuchanka.node.archive.target import make_target
 from tuchanka.ui.cli.archive import BackupLabel, DryRun, OneInstance, Timeline
 from tuchanka.ui.cli.context import call_of
-from tuchanka.ui.cli.options import Yes, settings
-from tuchanka.ui.cli.output import show, show_json, show_result, sure
+from tuchanka.ui.cli.options import Yes
+from tuchanka.ui.cli.output import show_result, sure
 from tuchanka.ui.cli.progress import MaxRate, TerminalProgress
 
 staging_app = typer.Typer(no_args_is_help=True, help="Keep a writable copy of an instance on another server.")
@@ -165,9 +165,6 @@ def staging_remove(
         sure(f"delete the copy of {instance} on {host}", yes=yes)
         with TerminalProgress() as progress:
             run(remove_copy(deployment, copy, progress))
-    if settings(context).json:
-        show_json({"instance": instance, "host": host, "removed": exists and not dry_run})
-    elif exists:
-        show(f"{host}: {'would delete' if dry_run else 'deleted'} the copy in {copy.directory}")
-    else:
-        show(f"{host} has no copy in {copy.directory}")
+    deleted = f"{host}: {'would delete' if dry_run else 'deleted'} the copy in {copy.directory}"
+    line = deleted if exists else f"{host} has no copy in {copy.directory}"
+    show_result(context, {"instance": instance, "host": host, "removed": exists and not dry_run}, line)
