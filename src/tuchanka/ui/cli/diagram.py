@@ -46,12 +46,13 @@ def diagram(
         )
     drawn = [planned(topology, cluster) for cluster in chosen]
     pictures = run(_seen(open_as_described(call_of(context)), chosen)) if live else drawn
-    files = _write(out, pictures) if out else []
+    if out:
+        write_files(out, {f"{picture.title}.svg": svg(picture) for picture in pictures})
     if as_data:
         show_json([asdict(picture) for picture in pictures])
     elif out:
-        for file in files:
-            show(str(file))
+        for name in dict.fromkeys(picture.title for picture in pictures):
+            show(str(out / f"{name}.svg"))
     else:
         typer.echo(svg(pictures[0]), nl=False)
 
@@ -64,10 +65,3 @@ async def _seen(deployment: Deployment, chosen: tuple[Cluster, ...]) -> list[Pic
         seen(deployment.topology, cluster, state, list_problems(state, cluster), when=when)
         for cluster, state in zip(chosen, states, strict=True)
     ]
-
-
-def _write(folder: Path, pictures: list[Picture]) -> list[Path]:
-    """Write each diagram to ``CLUSTER.svg``, overwriting an earlier one, and return the paths."""
-    files = {f"{picture.title}.svg": svg(picture) for picture in pictures}
-    write_files(folder, files)
-    return [folder / name for name in files]

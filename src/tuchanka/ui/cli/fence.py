@@ -1,7 +1,7 @@
 """``tuchanka fence``: trying what is to fence a node."""
 
 from dataclasses import asdict
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 from rich.table import Table
@@ -72,9 +72,10 @@ def _fence(context: typer.Context, deployment: Deployment, node: str, *, yes: bo
     sure(f"fence {node}{_cost(deployment, plan.primaries, node)}", yes=yes)
     with TerminalProgress() as progress:
         record, stopped = run(fencing.fence_node(deployment, cluster, node, plan, progress))
+    seen = None if record is None else {**asdict(record), "seconds": record.seconds}
     show_result(
         context,
-        {"node": node, "by": plan.by, "stopped": stopped, "fencing": _as_data(record)},
+        {"node": node, "by": plan.by, "stopped": stopped, "fencing": seen},
         _words(node, record, stopped),
         worded(settings(context), f"run 'tuchanka restore {node}' to bring the node back"),
     )
@@ -92,10 +93,6 @@ def _cost(deployment: Deployment, primaries: tuple[str, ...], node: str) -> str:
     losses = [f"; this may lose the last commits of {held.name}" for held in instances if not held.synchronous]
     losses += (f"; this will {loss.action}" for loss in run(find_slot_losses(deployment, instances, [node])))
     return f", which has the primary of {', '.join(primaries)}{about}{''.join(losses)}"
-
-
-def _as_data(seen: Fencing | None) -> dict[str, Any] | None:
-    return None if seen is None else {**asdict(seen), "seconds": seen.seconds}
 
 
 def _words(node: str, seen: Fencing | None, stopped: tuple[str, ...] | None) -> str:

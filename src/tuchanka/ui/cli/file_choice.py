@@ -1,7 +1,6 @@
 """Chooses between the default topology file and this host's labs, for a command that names neither."""
 
 import os
-import shlex
 import stat
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -12,7 +11,7 @@ from tuchanka.cluster.deployment.folder import StateFolder, labs_root
 from tuchanka.topology.differ import differences, in_short
 from tuchanka.topology.load import parse, read
 from tuchanka.topology.types import Topology
-from tuchanka.ui.cli.lab_choice import OF_BUILT_IN, choose_lab, list_all_labs, locate_built_in_lab
+from tuchanka.ui.cli.lab_choice import OF_BUILT_IN, choose_lab, format_lab_options, list_all_labs, locate_built_in_lab
 from tuchanka.ui.cli.options import Globals
 from tuchanka.ui.default_file import LOCAL_FILE, VARIABLE, find_default_file, is_empty, read_variable
 
@@ -48,7 +47,7 @@ def choose_deployment(call: Globals, command: str, options: Mapping[str, object]
     if other_labs and not is_reading(command, options):
         raise _make_ambiguity_error(command, file, other_labs)
     if other_labs:
-        call.frontend.inform(f"tuchanka: using ./{file}; for a lab, pass {_format_lab_options(other_labs)}")
+        call.frontend.inform(f"tuchanka: using ./{file}; for a lab, pass {format_lab_options(other_labs)}")
     elif is_run_by_sudo() and not read_variable():
         call.frontend.inform(f"tuchanka: using ./{file}; sudo does not pass {VARIABLE} on")
     call.topology = file
@@ -121,13 +120,9 @@ def _list_other_labs(topology: Topology | None) -> list[Path]:
     return [lab for lab in list_all_labs() if topology is None or lab != _locate_lab_of(topology)]
 
 
-def _format_lab_options(labs: Sequence[Path]) -> str:
-    return " or ".join(f"--lab {shlex.quote(str(lab))}" for lab in labs)
-
-
 def _make_ambiguity_error(command: str, file: Path, labs: Sequence[Path]) -> InputError:
     what = f"'{command}' could mean ./{file} or the lab in {' or '.join(map(str, labs))}"
-    hint = f"pass --topology {file} or set {VARIABLE}={file} for the file, or pass {_format_lab_options(labs)}"
+    hint = f"pass --topology {file} or set {VARIABLE}={file} for the file, or pass {format_lab_options(labs)}"
     return InputError(what, hint=hint, code="ambiguous-deployment")
 
 

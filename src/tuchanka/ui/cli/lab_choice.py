@@ -3,7 +3,7 @@
 import os
 import shlex
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from tuchanka.api.call import Call
@@ -37,6 +37,11 @@ def list_all_labs() -> list[Path]:
     return list(dict.fromkeys((*built_in, *list_labs())))
 
 
+def format_lab_options(labs: Sequence[Path]) -> str:
+    """Return the options that name each of the labs, as alternatives."""
+    return " or ".join(f"--lab {shlex.quote(str(lab))}" for lab in labs)
+
+
 def can_use_only_lab(command: str, options: Mapping[str, object], *, has_terminal: bool) -> bool:
     """Return whether a command may default to the only existing lab; one that deletes must be able to ask. Pure."""
     if command in DELETING:
@@ -66,5 +71,5 @@ def choose_lab(call: Call, options: Mapping[str, object]) -> None:
         call.lab = labs[0]
         call.frontend.inform(f"tuchanka: using the lab in {call.lab}")
     elif labs:
-        choices = " or ".join(f"--lab {shlex.quote(str(lab))}" for lab in labs)
+        choices = format_lab_options(labs)
         call.frontend.warn(f"'{call.command}' uses the built-in topology; for an existing lab, add {choices}")

@@ -114,24 +114,13 @@ def move_status(context: typer.Context) -> None:
     else:
         table = make_table("move", "serves", "follows", "state", "copied", "behind", "lag")
         for status in statuses:
-            state = Text(status.wrong, "red") if status.wrong else status.move.state
+            move = status.move
+            state = Text(status.wrong, "red") if status.wrong else move.state
             copied = f"{status.tables - status.left} of {status.tables} tables"
-            delay = (
-                ""
-                if status.left or status.wrong
-                else f"{status.delay_s:.3f} s"
-                if status.delay_s is not None
-                else "> 5 s"
-            )
-            table.add_row(
-                status.move.name,
-                status.move.serving,
-                status.move.following,
-                state,
-                copied,
-                size(status.behind),
-                delay,
-            )
+            lag = "> 5 s" if status.delay_s is None else f"{status.delay_s:.3f} s"
+            if status.left or status.wrong:
+                lag = ""
+            table.add_row(move.name, move.serving, move.following, state, copied, size(status.behind), lag)
         show(table)
     if any(status.wrong for status in statuses):
         raise typer.Exit(1)

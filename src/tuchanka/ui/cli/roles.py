@@ -42,15 +42,8 @@ def sync(
             "no LDAP directory is configured", where=deployment.topology.source, hint="see docs/setups.md#accounts"
         )
     primary = deployment.machine(run(find_primary_node(deployment, cluster, cluster.instance(instance))))
-    command = [
-        "python3",
-        "-I",
-        "-B",
-        ROLES_PROGRAM,
-        instance,
-        *([DRY_RUN] if dry_run else []),
-        *([YES] if yes else []),
-    ]
+    options = [option for option, is_given in ((DRY_RUN, dry_run), (YES, yes)) if is_given]
+    command = ["python3", "-I", "-B", ROLES_PROGRAM, instance, *options]
     done = run(primary.run(command, user="postgres", timeout=SYNC_S, check=False))
     lines = done.stdout.splitlines()
     if settings(context).json:
