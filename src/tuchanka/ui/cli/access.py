@@ -45,7 +45,6 @@ def execute(
 
 
 def _config(lab: Lab) -> str:
-    """Return the text of an SSH client configuration for the lab's machines."""
     return secrets.client_config(lab.folder, lab.topology, lab.provider.inside([]))
 
 

@@ -97,7 +97,6 @@ def _name(status: ArchiveStatus) -> str:
 
 
 def _print_details(status: ArchiveStatus) -> None:
-    """Print an archive's path, size estimate, damaged backups, WAL gaps and problems."""
     name = _name(status)
     show(f"{name}: the archive is {status.path}")
     if estimate := status.estimate:
@@ -127,7 +126,6 @@ def _judge_backup(status: ArchiveStatus, backup: pgbackrest.Backup) -> str:
 
 
 def _table(seen: Sequence[ArchiveStatus]) -> Table:
-    """Tabulate each instance's WAL archive: the last and the waiting WAL, the backups, and the earliest PITR time."""
     table = make_table("instance", "primary", "last WAL", "waiting", "backups", "newest", "restores from")
     for status in seen:
         last, first = (status.serving[-1], status.serving[0]) if status.serving else (None, None)

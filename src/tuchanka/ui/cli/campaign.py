@@ -361,7 +361,6 @@ def _carry_out(context: typer.Context, todo: Todo, folder: Path, *, plan: bool =
 
 
 async def _make(lab: Lab, clusters: tuple[Cluster, ...], progress: Progress) -> None:
-    """Create, install and set up the lab's machines for these clusters, and prepare the lab's provider."""
     await pipeline.setup(lab, clusters, progress)
     await lab.provider.prepare()
 

@@ -153,7 +153,6 @@ def _choose(trials: tuple[ReportedTrial, ...], number: int | None) -> ReportedTr
 
 
 def _show(told: Story) -> None:
-    """Print a trial's or failover's timeline, the causes of its downtime, and any reasons for its failure."""
     table = Table(box=None, padding=(0, 1), show_header=False)
     table.add_column(justify="right")
     for happening in told.happened:

@@ -61,7 +61,6 @@ class _Tally:
             self.show()
 
     def count(self, event: Event) -> None:
-        """Count a write or a read by its outcome, and track the age of the stalest read."""
         match event:
             case Write():
                 self.writes[event.instance][WORDS.get(event.outcome, event.outcome)] += 1

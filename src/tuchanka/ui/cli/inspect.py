@@ -180,7 +180,6 @@ def tables(sheet: TimingSheet) -> tuple[Table, ...]:
 
 
 def _rules(results: tuple[RuleResult, ...]) -> Table:
-    """Tabulate the rules that the cluster's timeouts must satisfy, and whether each holds."""
     table = Table("rule", "holds", "figures", "source", title="rules", title_justify="left")
     for result in results:
         holds = "yes" if result.holds else Text("no", "bold red")

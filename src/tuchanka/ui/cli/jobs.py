@@ -73,7 +73,6 @@ def _chosen(deployment: Deployment, name: str | None) -> list[tuple[Cluster, Ins
 
 
 def _show(found: list[JobStatus]) -> None:
-    """Print a table of pg_cron jobs, with their failures (count and latest message) and their missed runs."""
     table = make_table("instance", "job", "database", "schedule", "runs", "last", "failed", "missed")
     for job in found:
         missed = f"{len(job.missed)}, last at {job.missed[-1]:%H:%M:%S}" if job.missed else job.problem or "none"

@@ -202,7 +202,6 @@ class _StatusLine:
         """Discard a progress line about the test writes: ``tuchanka try`` has their figures only in its report."""
 
     def show(self, status: str) -> None:
-        """Show a temporary status line on the terminal."""
         self.terminal.show(status)
 
 

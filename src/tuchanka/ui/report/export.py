@@ -257,7 +257,6 @@ class _Trials(Collector):
         self.report = report
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
-        """Yield the Prometheus gauges of a report: whether each run is incomplete, and each figure of every trial."""
         family = GaugeMetricFamily("tuchanka_run_incomplete", "1 if the run is incomplete.", labels=["run"])
         for run in self.report.runs:
             began = run.trials[0].recorded.started.t + run.wall_offset_s if run.trials else None

@@ -112,7 +112,6 @@ def render_markdown(report: Report) -> str:
 
 
 def _measured(report: Report) -> str:
-    """Render the Markdown summary of ``tuchanka measure``: headline, outages, commit counts and problems."""
     measurement = measured(report)
     parts = [
         f"# {escape_text(measurement.headline)}",

@@ -116,7 +116,6 @@ def load_totals(loads: Sequence[LoadFigures]) -> dict[str, Any] | None:
 
 
 def _checks(verdicts: Sequence[Verdict]) -> dict[str, int]:
-    """Count the checks by their outcomes."""
     return {
         outcome: sum(1 for verdict in verdicts for check in verdict.checks if check.outcome == outcome)
         for outcome in OUTCOMES

@@ -252,7 +252,6 @@ def tally(verdicts: Sequence[Verdict]) -> list[Tally]:
 
 
 def _tally(name: str, verdicts: Sequence[Verdict]) -> Tally:
-    """Count the trials that passed the check ``name``, and list those that violated it or could not make it."""
     results = [
         (verdict.subject.trial, check) for verdict in verdicts for check in verdict.checks if check.name == name
     ]

@@ -72,17 +72,13 @@ class Past:
 class Watch:
     """Keeps the ``findings`` of one cluster up to date, and calls ``on_news`` when it has looked.
 
-    ``looked`` and ``checked`` are the Unix times of the last poll, and of the last thorough poll.
+    ``looked`` and ``checked`` are the Unix times of the last poll, and of the last thorough poll. Changes are
+    logged in ``past``, and ``stuck_jobs`` counts stuck pg_cron jobs.
     """
 
     def __init__(
         self, deployment: Deployment, cluster: Cluster, past: Past, stuck_jobs: StuckJobs, on_news: Callable[[], None]
     ) -> None:
-        """Prepare the live monitoring of one cluster for the web page; ``run`` starts it.
-
-        Changes are logged in ``past``, ``stuck_jobs`` counts stuck pg_cron jobs, and ``on_news`` is called after each
-        update.
-        """
         self.findings = Findings(cluster.name, "unknown", "querying the nodes")
         self.looked = self.checked = 0.0
         self.timeline: Timeline | None = None
@@ -234,13 +230,12 @@ class Watch:
 
 @dataclass(frozen=True, slots=True)
 class _Silent:
-    """A machine that isn't asked, because it would only be waited for."""
+    """A machine that isn't asked, because it would only be waited for: it raises its connection error at once."""
 
     name: str
     error: TuchankaError | None
 
     async def run(self, *_: object, **__: object) -> Completed:
-        """Raise the machine's connection error at once, instead of running a command that would time out."""
         raise (self.error or DeadlineExceeded("does not answer", where=self.name)).with_traceback(None)
 
 
@@ -248,7 +243,6 @@ class _SilentServer(_Silent):
     """One with a ``Login``, of which the reason is shown."""
 
     async def log_in(self) -> None:
-        """Raise the unresponsive server's connection error at once, instead of trying to log in."""
         await self.run()
 
 
@@ -256,7 +250,6 @@ class _WithoutSilent:
     """The deployment for a look: a machine without a pulse fails at once."""
 
     def __init__(self, deployment: Deployment, pulses: Mapping[str, Pulse]) -> None:
-        """Wrap a deployment so that commands fail at once on machines whose liveness stream (pulse) is silent."""
         self._deployment, self._pulses = deployment, pulses
 
     def __getattr__(self, name: str) -> Any:

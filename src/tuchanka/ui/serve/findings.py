@@ -55,14 +55,12 @@ def with_signs(state: ClusterState, signs: Mapping[str, Sign]) -> ClusterState:
     lost = {name for name, sign in signs.items() if sign in {"silent", "off"}}
 
     def silence_node(node: NodeState) -> NodeState:
-        """Mark the node as off or silent if it is lost."""
         if node.name not in lost:
             return node
         is_off = "off" in {signs[node.name], node.power}
         return replace(node, power="off" if is_off else "on", silent=not is_off, stack_running=False)
 
     def silence_copy(copy: Copy) -> Copy:
-        """Drop the answers of the copy's server if its node is lost."""
         if copy.node not in lost:
             return copy
         return replace(copy, in_recovery=None, refused="", found=(), silent=nodes[copy.node].silent)

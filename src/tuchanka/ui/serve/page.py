@@ -37,7 +37,10 @@ _COPY = Markup('<button type="button" class="command" title="Copy this command">
 
 
 class Page:
-    """Of the commands that a text suggests, ``here`` takes out those that don't apply; ``worded`` completes one."""
+    """Shows the clusters of ``source``, and the runs in ``folders``.
+
+    Of the commands that a text suggests, ``here`` takes out those that don't apply; ``worded`` completes one.
+    """
 
     def __init__(
         self,
@@ -46,11 +49,6 @@ class Page:
         worded: Callable[[str], str] = str,
         here: Callable[[str], str] = str,
     ) -> None:
-        """Set up the page's templates, and the watchers of the clusters of ``source`` and the runs in ``folders``.
-
-        In displayed texts, ``worded`` adds the user's options to suggested commands, and ``here`` removes those that
-        don't apply.
-        """
         self.board = board = Board(self.render)
         self.clusters = Clusters(source, lambda: board.touch("verdict", "clusters", "hour", "events"))
         self.runs = Runs(folders, lambda: board.touch("beats"), lambda: board.touch("beats", "trials", "runs"))

@@ -37,11 +37,6 @@ class Pulse:
     def __init__(
         self, machine: Runner, script: str, on_sign: Callable[[], None], on_line: Callable[[str], None]
     ) -> None:
-        """Prepare the liveness monitor of a machine, which also runs ``script`` there; ``listen`` starts it.
-
-        ``on_sign`` is called when the liveness (``sign``) changes, and ``on_line`` with each line that the script
-        prints.
-        """
         self.sign: Sign = "unknown"
         self._machine, self._script, self._on_sign, self._on_line = machine, script, on_sign, on_line
         self.error: MachineError | DeadlineExceeded | None = None
@@ -103,23 +98,20 @@ class Pulse:
         self._timer = asyncio.get_running_loop().call_later(GRACE_S, self._set_sign, "silent")
 
     def _set_sign(self, sign: Sign) -> None:
-        """Set the machine's liveness (alive, silent, off or unknown), and call the listener if it has changed."""
         if sign != self.sign:
             self.sign = sign
             self._on_sign()
 
 
 class _Output(asyncio.SubprocessProtocol):
-    """Hands on the whole lines that a program writes."""
+    """Hands on the whole lines that a program writes; ``ended`` resolves when it exits."""
 
     def __init__(self, hear: Callable[[list[bytes]], None]) -> None:
-        """Prepare to pass a subprocess's complete output lines to ``hear``; ``ended`` resolves when it exits."""
         self.ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.reads = 0
         self._hear, self._rest = hear, b""
 
     def pipe_data_received(self, fd: int, data: bytes) -> None:
-        """Count this read, pass the complete lines to the callback, and buffer the unfinished rest."""
         *lines, self._rest = (self._rest + data).split(b"\n")
         self.reads += 1
         self._hear(lines)

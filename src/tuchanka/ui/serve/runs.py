@@ -119,10 +119,6 @@ class Runs:
     """
 
     def __init__(self, folders: Sequence[Path], on_beat: Callable[[], None], on_news: Callable[[], None]) -> None:
-        """Prepare to list and follow the test runs in ``folders``, and those that commands have registered.
-
-        ``on_beat`` is called ten times a second during a run, and ``on_news`` when a run or a trial begins or ends.
-        """
         self.listings: dict[str, Listing] = {}
         self.followers: dict[str, Follower] = {}
         self.ended = ""

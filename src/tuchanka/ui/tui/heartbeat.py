@@ -187,7 +187,6 @@ def _heading(name: str, instance: InstanceBeats) -> Text:
 
 
 def _named(name: str, instance: InstanceBeats) -> list[tuple[str, BeatRow]]:
-    """Return the rows of an instance, each with its name."""
     return [
         (f"write {name}", instance.writer),
         *((f"read {vip}", reader) for vip, reader in instance.readers.items()),

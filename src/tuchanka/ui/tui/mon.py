@@ -168,7 +168,6 @@ class Mon:
     """What is shown: the last look at each cluster, and the changes. Keys come in, a screen comes out."""
 
     def __init__(self, names: list[str]) -> None:
-        """Start the live view with a placeholder for each named cluster, and an empty log of changes."""
         self.paused = False
         self._clusters: dict[str, RenderableType] = {name: Text(f"{name}: looking …") for name in names}
         self._services = Group()

@@ -95,7 +95,6 @@ def roles(trial: TrialRecord) -> list[tuple[str, list[Observation]]]:
 
 
 def _role(probe: RoleProbe) -> Observation:
-    """Convert a probe of a node's role into a timeline observation: its time, label and CSS classes."""
     timeline = f", timeline {probe.timeline}" if probe.timeline and probe.role == "primary" else ""
     return Observation(probe.due, f"{probe.role}{timeline}", f"role {probe.role}")
 
