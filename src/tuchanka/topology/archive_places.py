@@ -19,7 +19,6 @@ ON_REPOSITORY_HOST = f"{PATHS.home}/archive"
 ARCHIVE_PLACES = (
     "set one of store (a lab's S3 store), endpoint (an S3 service), host (a repository host) and directory"
 )
-FILE_KEYS = ("key_file", "ca_file", "passphrase_file")
 
 
 def resolve_place(model: Table, asked: Table, host: str | None = None) -> dict[str, Any]:

@@ -14,31 +14,24 @@ from pydantic import ValidationError
 from tuchanka.base.errors import InputError, Problem, TopologyError
 from tuchanka.base.files import printable, read_text
 from tuchanka.base.limits import parse_toml
-from tuchanka.topology.archive_places import FILE_KEYS, check_archive, resolve_place
+from tuchanka.topology.archive_places import check_archive, resolve_place
 from tuchanka.topology.databases import Database, Role
-from tuchanka.topology.defaults import ClusterDefaults, derive_backup_intervals
+from tuchanka.topology.defaults import ClusterDefaults, choose, derive_backup_intervals
 from tuchanka.topology.explain import EXAMPLE, dotted, problems, shown
-from tuchanka.topology.failover import (
-    BMC_USER,
-    HYPERVISOR_AGENT,
-    HYPERVISOR_LOGIN,
-    Fencing,
-    FencingDevice,
-)
+from tuchanka.topology.failover import BMC_USER, HYPERVISOR_AGENT, HYPERVISOR_LOGIN, Fencing, FencingDevice
 from tuchanka.topology.found import SERVERS
-from tuchanka.topology.instance import NO_VIP
+from tuchanka.topology.instance import NO_VIP, Instance
 from tuchanka.topology.key import key_of
 from tuchanka.topology.machines import UNMEASURED_FACTOR
 from tuchanka.topology.model import Table, TopologyInput, model_of
-from tuchanka.topology.monitoring import Notify
-from tuchanka.topology.network import ANYWHERE, PROXY, TLS_FILE_KEYS, Site
+from tuchanka.topology.network import ANYWHERE, PROXY, Site
 from tuchanka.topology.receivers import check_receivers
 from tuchanka.topology.service_hosts import check_proxy_hosts, list_running
 from tuchanka.topology.services import Accounts, Archive, Directory, Realm
 from tuchanka.topology.shorthands import expand_shorthands
 from tuchanka.topology.storage import find_conflicts
 from tuchanka.topology.traits import traits_of
-from tuchanka.topology.types import DIRECTORY, KDC, REPOSITORY, Cluster, Node, Topology
+from tuchanka.topology.types import DIRECTORY, KDC, REPOSITORY, Cluster, Topology
 from tuchanka.topology.values import EXISTING, expand_home
 from tuchanka.topology.variables import is_variable
 
@@ -205,11 +198,8 @@ def _contradictions(model: Table) -> Iterator[Problem]:
         for instance, instance_table in cluster.instances.items():
             key = dotted(("clusters", name, "instances", instance))
             yield from _instance_contradictions(key, cluster, instance_table)
-            yield from (
-                check_proxy_hosts(f"{key}.proxy", model, cluster, instance_table.proxy)
-                if instance_table.proxy
-                else ()
-            )
+            if instance_table.proxy:
+                yield from check_proxy_hosts(f"{key}.proxy", model, cluster, instance_table.proxy)
 
 
 def _of_lab(model: Table) -> Iterator[Problem]:
@@ -355,128 +345,118 @@ def _fencing_contradictions(key: str, cluster: Table, model: Table) -> Iterator[
 # --- From the file's tables to the topology: what isn't derived goes by the names of the fields
 
 
-def _build(table: Table, **derived: Any) -> Any:
-    """Return the dataclass for a validated table, with the ``derived`` fields, and the others copied by name."""
-    kind = table.stands_for
-    copied = {
-        field.name: _value(getattr(table, field.name), get_args(field.type)[0])
-        for field in fields(kind)
-        if field.name not in derived and key_of(field)
-    }
-    return kind(**copied, **derived)
+def _build(table: Table, folder: Path, **derived: Any) -> Any:
+    """Return the dataclass for a validated table, with the ``derived`` fields, and the others copied by name.
+
+    Here and below, the relative path in a key that names a file begins at ``folder``.
+    """
+    copied = {}
+    for field in fields(table.stands_for):
+        if field.name not in derived and (key := key_of(field)):
+            value, kind = getattr(table, field.name), get_args(field.type)[0]
+            copied[field.name] = (
+                _file(folder, value) if key.value == "FileOrVariable" else _value(value, kind, folder)
+            )
+    return table.stands_for(**copied, **derived)
 
 
-def _value(value: Any, kind: Any) -> Any:
+def _build_sorted(tables: Mapping[str, Table], folder: Path) -> tuple[Any, ...]:
+    return tuple(_build(table, folder, name=name) for name, table in sorted(tables.items()))
+
+
+def _value(value: Any, kind: Any, folder: Path) -> Any:
     """Convert a validated value to the field type ``kind``: tables to dataclasses, collections to tuples."""
     if isinstance(value, Table):
-        return _build(value)
+        return _build(value, folder)
     if get_origin(kind) is not tuple:
         return value
     if isinstance(value, Mapping):
-        return tuple(_build(item, name=name) for name, item in value.items())
-    return tuple(_value(item, None) for item in value)
+        return tuple(_build(item, folder, name=name) for name, item in value.items())
+    return tuple(_value(item, None, folder) for item in value)
 
 
 def _topology(model: Table, source: str, folder: Path) -> Topology:
-    """Build the ``Topology`` from the validated file ``model``; relative paths begin at ``folder``."""
-    is_measured = (
-        model.provider == SERVERS and model.network and "data_disk_bytes" not in model.limits.model_fields_set
-    )
+    network, notify, accounts = model.network, model.notify, model.accounts
+    is_measured = model.provider == SERVERS and network and "data_disk_bytes" not in model.limits.model_fields_set
     made: Topology = _build(
         model,
+        folder,
         source=source,
         profile_was={},
-        derived_settings={},
         measures_disks=bool(is_measured),
-        managed=(model.provider != SERVERS or bool(model.network)) if model.managed is None else model.managed,
-        network=_build(model.network, host=model.network.host or ANYWHERE.host) if model.network else ANYWHERE,
-        ssh=_build(model.ssh, config=_file(folder, model.ssh.config)),
-        sites=_value(model.sites, tuple[Site, ...]) or _derive_sites(model),
+        managed=choose(model.managed, model.provider != SERVERS or bool(network)),
+        network=_build(network, folder, host=network.host or ANYWHERE.host) if network else ANYWHERE,
+        ssh=_build(model.ssh, folder, config=_file(folder, model.ssh.config)),
+        sites=_value(model.sites or _derive_sites(model), tuple[Site, ...], folder),
         clusters=tuple(_cluster(name, cluster, model, folder) for name, cluster in model.clusters.items()),
-        archive=_archive(model, folder),
-        notify=model.notify and _build_notify(model.notify, folder),
+        archive=model.archive and _archive(model, model.archive, folder),
+        notify=notify and _build(notify, folder, receivers=_build_sorted(notify.receivers, folder)),
         accounts=Accounts(
-            people={name: tuple(groups) for name, groups in model.accounts.people.items()},
-            groups={name: tuple(roles) for name, roles in model.accounts.groups.items()},
+            people={name: tuple(groups) for name, groups in accounts.people.items()},
+            groups={name: tuple(roles) for name, roles in accounts.groups.items()},
             directory=_directory(model, folder),
-            realm=_realm(model, folder),
+            realm=_build(accounts.realm, folder) if accounts.realm else _find_lab_realm(model),
         ),
     )
     return made
 
 
-def _derive_sites(model: Table) -> tuple[Site, ...]:
-    """Return the sites that the machines name, in alphabetical order."""
+def _derive_sites(model: Table) -> dict[str, Table]:
+    """Return an empty table for each site that the machines name, in alphabetical order."""
     machines = [*model.services.values(), *filter(None, [model.witness])]
     for cluster in model.clusters.values():
         machines += (*cluster.nodes.values(), *cluster.replicas.values())
-    names = sorted({machine.site for machine in machines})
-    return tuple(_build(model_of(Site)(), name=name) for name in names)
-
-
-def _build_notify(notify: Table, folder: Path) -> Notify:
-    """Build the alert receivers from the validated table ``[notify]``; relative paths begin at ``folder``."""
-    receivers = tuple(
-        _build(table, name=name, **_files(folder, {"url_file": table.url_file, "secret_file": table.secret_file}))
-        for name, table in sorted(notify.receivers.items())
-    )
-    return Notify(notify.command, _file(folder, notify.url_file), receivers)
+    return dict.fromkeys(sorted({machine.site for machine in machines}), model_of(Site)())
 
 
 def _cluster(name: str, cluster: Table, model: Table, folder: Path) -> Cluster:
-    """Build a ``Cluster`` from its table in the file ``model``, with defaults; relative paths begin at ``folder``."""
-    defaults = ClusterDefaults(model, cluster)
-    instances = tuple(
-        _build(
-            instance,
-            name=instance_name,
-            primary_vip=_build(instance.primary_vip) if instance.primary_vip else NO_VIP,
-            nodes=defaults.list_copies(instance),
-            home=instance.home or defaults.list_copies(instance)[0],
-            postgresql=defaults.derive_version(instance),
-            synchronous=defaults.derive_synchronous(instance),
-            failover_slots=defaults.derive_failover_slots(instance),
-            ssl=defaults.derive_ssl(instance),
-            privileged_clients=defaults.derive_privileged_clients(instance),
-            proxy=instance.proxy
-            and _build(
-                instance.proxy,
-                has_explicit_pool_size="pool_size" in instance.proxy.model_fields_set,
-                **_files(folder, {key: getattr(instance.proxy, key) for key in TLS_FILE_KEYS}),
-            ),
-            **_build_declarations(instance, folder),
-            requires=instance.requires and _build(instance.requires, files=_files(folder, instance.requires.files)),
-        )
-        for instance_name, instance in cluster.instances.items()
-    )
-    nodes: tuple[Node, ...] = tuple(
-        _build(cluster.nodes[node], name=node, number=number) for node, number in _numbers(cluster).items()
-    )
+    defaults, numbers = ClusterDefaults(model, cluster), _numbers(cluster)
     is_deployed_to_servers = model.provider == SERVERS and model.network is not None
     built: Cluster = _build(
         cluster,
+        folder,
         name=name,
-        nodes=nodes,
-        instances=instances,
+        nodes=tuple(_build(table, folder, name=node, number=numbers[node]) for node, table in cluster.nodes.items()),
+        instances=tuple(_instance(key, table, defaults, folder) for key, table in cluster.instances.items()),
         witness=defaults.derive_witness(),
         rejoin=defaults.derive_rejoin(),
         fencing=replace(_fencing(cluster, model, folder), commit_fence=defaults.derive_commit_fence()),
         patroni=defaults.derive_patroni(),
-        replicas=tuple(_build(table, name=replica) for replica, table in sorted(cluster.replicas.items())),
+        replicas=_build_sorted(cluster.replicas, folder),
         reset_factor=UNMEASURED_FACTOR if is_deployed_to_servers else model.limits.watchdog_factor,
     )
     return built
 
 
-def _build_declarations(instance: Table, folder: Path) -> dict[str, tuple[Database, ...] | tuple[Role, ...]]:
-    """Return an instance's ``databases``, and its ``roles`` with all that those name; files are below ``folder``."""
-    databases = tuple(_build(table, name=name) for name, table in sorted(instance.databases.items()))
+def _instance(name: str, instance: Table, defaults: ClusterDefaults, folder: Path) -> Instance:
+    proxy, requires, databases = instance.proxy, instance.requires, _build_sorted(instance.databases, folder)
+    files = {path: _file(folder, local) for path, local in requires.files.items()} if requires else {}
+    built: Instance = _build(
+        instance,
+        folder,
+        name=name,
+        primary_vip=_build(instance.primary_vip, folder) if instance.primary_vip else NO_VIP,
+        nodes=defaults.list_copies(instance),
+        home=instance.home or defaults.list_copies(instance)[0],
+        postgresql=defaults.derive_version(instance),
+        synchronous=defaults.derive_synchronous(instance),
+        failover_slots=defaults.derive_failover_slots(instance),
+        ssl=defaults.derive_ssl(instance),
+        privileged_clients=defaults.derive_privileged_clients(instance),
+        proxy=proxy and _build(proxy, folder, has_explicit_pool_size="pool_size" in proxy.model_fields_set),
+        databases=databases,
+        roles=tuple(_build_roles(instance, databases, folder)),
+        requires=requires and _build(requires, folder, files=files),
+    )
+    return built
+
+
+def _build_roles(instance: Table, databases: tuple[Database, ...], folder: Path) -> Iterator[Role]:
+    """Yield an instance's ``roles``, and all that its databases name."""
     named = dict.fromkeys((role for database in databases for role in database.logins), model_of(Role)())
-    roles = []
     for name, table in sorted((named | instance.roles).items()):
         file = table.password_file or f"./{quote(name, safe='')}.password"
-        roles.append(_build(table, name=name, password_file=_file(folder, file)))
-    return {"databases": databases, "roles": tuple(roles)}
+        yield _build(table, folder, name=name, password_file=_file(folder, file))
 
 
 def _file(folder: Path, name: str | None) -> str | None:
@@ -484,13 +464,7 @@ def _file(folder: Path, name: str | None) -> str | None:
     return name if name is None or is_variable(name) else str((folder / expand_home(name)).absolute())
 
 
-def _files(folder: Path, names: Mapping[str, str]) -> dict[str, str | None]:
-    """Return key → absolute path, given key → file name relative to ``folder``."""
-    return {key: _file(folder, name) for key, name in names.items()}
-
-
 def _fencing(cluster: Table, model: Table, folder: Path) -> Fencing:
-    """Return how the cluster's nodes are fenced; password files are looked for from ``folder``."""
     table = cluster.fencing
     if not traits_of(cluster.stack).fences:
         return Fencing(())
@@ -510,50 +484,30 @@ def _device(node: str, cluster: Table, model: Table, folder: Path) -> FencingDev
         # The lab's libvirt forgets a machine that is off.
         login = {"ip": str(model.network.host), "username": HYPERVISOR_LOGIN + node, "missing_as_off": "1"}
         return FencingDevice(node, configured.agent, {**login, "plug": node, **configured.parameters}, bmc=True)
-    return FencingDevice(
-        node,
-        configured.agent,
-        dict(configured.parameters),
-        _file(folder, configured.password_file),
-        resource=configured.resource,
-    )
+    device: FencingDevice = _build(configured, folder, node=node)
+    return device
 
 
-def _archive(model: Table, folder: Path) -> Archive | None:
-    """Build the ``Archive`` from the file's ``[archive]``, if it has one; relative paths begin at ``folder``."""
-    configured = model.archive
-    if configured is None:
-        return None
-
-    def locate_files(table: Table) -> dict[str, str | None]:
-        return _files(folder, {key: getattr(table, key) for key in FILE_KEYS})
-
-    full_s, differential_s = derive_backup_intervals(configured)
-    archive: Archive = _build(
-        configured,
+def _archive(model: Table, archive: Table, folder: Path) -> Archive:
+    full_s, differential_s = derive_backup_intervals(archive)
+    built: Archive = _build(
+        archive,
+        folder,
         full_s=full_s,
         differential_s=differential_s,
-        host=configured.host and configured.host.partition(":")[0],
-        backup_from="primary" if configured.host else configured.backup_from,
-        second=configured.second
-        and _build(configured.second, **resolve_place(model, configured.second), **locate_files(configured.second)),
-        **resolve_place(model, configured, configured.host),
-        **locate_files(configured),
+        host=archive.host and archive.host.partition(":")[0],
+        backup_from="primary" if archive.host else archive.backup_from,
+        second=archive.second and _build(archive.second, folder, **resolve_place(model, archive.second)),
+        **resolve_place(model, archive, archive.host),
     )
-    return archive
+    return built
 
 
 def _directory(model: Table, folder: Path) -> Directory | None:
     """Return the configured LDAP directory, or else the lab's; ``None`` if there is neither."""
     if configured := model.accounts.directory:
-        return Directory(
-            uri=f"ldaps://{configured.uri}",
-            base=configured.base,
-            login=configured.login,
-            reader=configured.reader,
-            password_file=_file(folder, configured.password_file),
-            ca_file=_file(folder, configured.ca_file),
-        )
+        directory: Directory = _build(configured, folder, uri=f"ldaps://{configured.uri}")
+        return directory
     base = ",".join(f"dc={part}" for part in model.domain.split("."))
     for name in list_running(model, DIRECTORY):
         people, reader = f"uid={{}},ou=people,{base}", f"cn=reader,{base}"
@@ -561,9 +515,7 @@ def _directory(model: Table, folder: Path) -> Directory | None:
     return None
 
 
-def _realm(model: Table, folder: Path) -> Realm | None:
-    """Return the configured Kerberos realm, or else that of the lab's KDCs; ``None`` if there is neither."""
-    if configured := model.accounts.realm:
-        return Realm(configured.name, tuple(configured.kdcs), _file(folder, configured.keytab_file))
+def _find_lab_realm(model: Table) -> Realm | None:
+    """Return the Kerberos realm of the lab's KDCs; ``None`` if there are none."""
     kdcs = tuple(str(model.services[name].address) for name in list_running(model, KDC))
     return Realm(model.domain.upper(), kdcs, keytab_file=None) if kdcs else None
