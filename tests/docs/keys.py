@@ -51,8 +51,8 @@ def list_change_kinds(
     model: Any = TopologyInput, path: str = "", inherited: str = "never"
 ) -> Iterator[tuple[str, str]]:
     """Yield the path of each key that has a value, and how ``apply`` changes it."""
-    declared = {key.called or field.name: key for field in fields(model.stands_for) if (key := key_of(field))}
-    declared |= {name: key for name, (_, key) in ONLY_IN_THE_FILE.get(model.stands_for, {}).items()}
+    every = (*fields(model.stands_for), *ONLY_IN_THE_FILE.get(model.stands_for, ()))
+    declared = {key.called or field.name: key for field in every if (key := key_of(field))}
     for name, written in keys(model).items():
         inner = declared[name].all_keys or inherited
         if table := _model_in(written.annotation):

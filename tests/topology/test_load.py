@@ -251,7 +251,7 @@ def test_every_class_with_keys_is_a_table_and_no_key_is_declared_twice():
     }
     assert {kind for kind in classes if is_dataclass(kind) and any(map(key_of, fields(kind)))} == set(TABLES)
     for kind, keys in ONLY_IN_THE_FILE.items():
-        assert not keys.keys() & {field.name for field in fields(kind)}
+        assert not {key.name for key in keys} & {field.name for field in fields(kind)}
 
 
 @pytest.mark.parametrize(("parameters", "ip"), [("{}", "192.168.96.254"), ('{ ip = "10.0.0.1" }', "10.0.0.1")])

@@ -1,10 +1,10 @@
 """What checks a topology file: pydantic's models, made from the keys that the topology's own classes declare."""
 
 from collections.abc import Mapping
-from dataclasses import fields
+from dataclasses import dataclass, fields
 from functools import cache
 from types import GenericAlias, UnionType
-from typing import TYPE_CHECKING, Any, ClassVar, get_args, get_origin
+from typing import TYPE_CHECKING, Annotated, Any, ClassVar, get_args, get_origin
 
 from pydantic import BaseModel, ConfigDict, Field, create_model
 
@@ -68,89 +68,74 @@ VALUES: Mapping[str, Any] = vars(values) | vars(database_values)
 IN_THE_SCHEMA: Mapping[type, str] = {machines.Limits: "Machine", services.Realm: "Kerberos"}
 """Where the schema has another name for a table than its class."""
 
-ONLY_IN_THE_FILE: Mapping[type, Mapping[str, tuple[type, Key]]] = {
-    failover.Patroni: {
-        "ttl": (
-            int,
-            Key(
-                "the lifetime of the leader lock in seconds; by default 30, or 20 with `tight`",
-                default=None,
-                least=20,
-                most=3600,
-            ),
+
+@dataclass
+class _PatroniKeys:
+    ttl: Annotated[
+        int | None,
+        Key("the lifetime of the leader lock in seconds; by default 30, or 20 with `tight`", least=20, most=3600),
+    ] = None
+    loop_wait: Annotated[
+        int | None,
+        Key("the interval of Patroni's main loop in seconds; by default 10, or 1 with `tight`", least=1, most=600),
+    ] = None
+    retry_timeout: Annotated[
+        int | None,
+        Key(
+            "how many seconds Patroni retries requests to etcd and PostgreSQL; by default 10, or 3 with `tight`",
+            least=3,
+            most=600,
         ),
-        "loop_wait": (
-            int,
-            Key(
-                "the interval of Patroni's main loop in seconds; by default 10, or 1 with `tight`",
-                default=None,
-                least=1,
-                most=600,
-            ),
+    ] = None
+    primary_start_timeout: Annotated[
+        int | None,
+        Key(
+            "how many seconds a crashed primary may take to recover before a failover; by default 300",
+            least=0,
+            most=86400,
         ),
-        "retry_timeout": (
-            int,
-            Key(
-                "how many seconds Patroni retries requests to etcd and PostgreSQL; by default 10, or 3 with `tight`",
-                default=None,
-                least=3,
-                most=600,
-            ),
+    ] = None
+    maximum_lag_on_failover: Annotated[
+        int | None,
+        Key(
+            "how many bytes of WAL a standby may lack and still be promoted; by default 1048576, and unlimited "
+            "for a synchronous instance",
+            least=0,
         ),
-        "primary_start_timeout": (
-            int,
-            Key(
-                "how many seconds a crashed primary may take to recover before a failover; by default 300",
-                default=None,
-                least=0,
-                most=86400,
-            ),
+    ] = None
+    failsafe_mode: Annotated[
+        bool | None, Key("keep the primary running without etcd while it reaches all other nodes; by default false")
+    ] = None
+    synchronous_mode_strict: Annotated[
+        bool | None,
+        Key("block commits while there is no synchronous standby; by default true with three or more copies"),
+    ] = None
+
+
+@dataclass
+class _ClusterKeys:
+    postgresql: Annotated[
+        int | None,
+        Key("the default major version of the cluster's instances; by default the top-level `postgresql`", "Version"),
+    ] = None
+
+
+@dataclass
+class _TopKeys:
+    postgresql: Annotated[
+        int,
+        Key(
+            "the default major version of PostgreSQL, which a cluster or an instance can override; "
+            "labs support 15, 17 and 18",
+            "Version",
         ),
-        "maximum_lag_on_failover": (
-            int,
-            Key(
-                "how many bytes of WAL a standby may lack and still be promoted; by default 1048576, and unlimited "
-                "for a synchronous instance",
-                default=None,
-                least=0,
-            ),
-        ),
-        "failsafe_mode": (
-            bool,
-            Key(
-                "keep the primary running without etcd while it reaches all other nodes; by default false",
-                default=None,
-            ),
-        ),
-        "synchronous_mode_strict": (
-            bool,
-            Key(
-                "block commits while there is no synchronous standby; by default true with three or more copies",
-                default=None,
-            ),
-        ),
-    },
-    types.Cluster: {
-        "postgresql": (
-            int,
-            Key(
-                "the default major version of the cluster's instances; by default the top-level `postgresql`",
-                "Version",
-                default=None,
-            ),
-        ),
-    },
-    types.Topology: {
-        "postgresql": (
-            int,
-            Key(
-                "the default major version of PostgreSQL, which a cluster or an instance can override; "
-                "labs support 15, 17 and 18",
-                "Version",
-                default=types.OWN_VERSION,
-            ),
-        ),
-    },
+    ] = types.OWN_VERSION
+
+
+ONLY_IN_THE_FILE = {
+    failover.Patroni: fields(_PatroniKeys),
+    types.Cluster: fields(_ClusterKeys),
+    types.Topology: fields(_TopKeys),
 }
 """Keys without a field of their own: ``load`` lays them over other fields."""
 
@@ -171,10 +156,9 @@ def model_of(kind: Any) -> type[Table]:
     """Return the pydantic model that validates the TOML table of the topology's dataclass ``kind``."""
     keys = {
         field.name: _field(get_args(field.type)[0], key, default_of(field, key))
-        for field in fields(kind)
+        for field in (*fields(kind), *ONLY_IN_THE_FILE.get(kind, ()))
         if (key := key_of(field))
     }
-    keys |= {name: _field(plain, key, key.default) for name, (plain, key) in ONLY_IN_THE_FILE.get(kind, {}).items()}
     name = f"{IN_THE_SCHEMA.get(kind, kind.__name__)}Input"
     model = create_model(name, __base__=Table, __doc__=TABLES[kind], **keys)
     model.stands_for = kind
