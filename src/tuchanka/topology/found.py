@@ -22,7 +22,7 @@ class FoundInstance:
     clone: Annotated[str | None, Key("the name of Pacemaker's promotable clone", "OwnName")] = None
     patroni_config: Annotated[str | None, Key("the path of Patroni's configuration file", "ServerPath")] = None
     units: Annotated[
-        tuple[str, ...], Key("the systemd units of Patroni and of vip-manager, in this order", "OwnName", default=[])
+        tuple[str, ...], Key("the systemd units of Patroni and of vip-manager, in this order", "OwnName")
     ] = ()
     api: Annotated[str | None, Key("the URL of Patroni's REST API; `{}` stands for a node's address", "Url")] = None
     user: Annotated[str, Key("the system account that runs PostgreSQL", "OwnName")] = "postgres"
@@ -39,12 +39,11 @@ class FoundInstance:
         bool, Key("whether a failed primary is restarted on its node; if not, `timing` omits faults of processes")
     ] = True
     followers: Annotated[
-        tuple[str, ...],
-        Key("further Pacemaker resources that must run on the primary's node for clients", "OwnName", default=[]),
+        tuple[str, ...], Key("further Pacemaker resources that must run on the primary's node for clients", "OwnName")
     ] = ()
     routed_vips: Annotated[bool, Key("whether the VIPs may be outside the nodes' networks, as in a cloud")] = False
     never_promoted: Annotated[
-        tuple[str, ...], Key("the nodes that Patroni's tags exclude from a failover", "HostName", default=[])
+        tuple[str, ...], Key("the nodes that Patroni's tags exclude from a failover", "HostName")
     ] = ()
 
     @property
@@ -65,11 +64,7 @@ class FoundCluster:
     dcs: Annotated[str | None, Key("the type of Patroni's DCS, such as `etcd3` or `consul`", "OwnName")] = None
     etcd: Annotated[
         tuple[str, ...],
-        Key(
-            "the URLs of etcd's members, if `etcdctl` on the nodes can connect without further options",
-            "Url",
-            default=[],
-        ),
+        Key("the URLs of etcd's members, if `etcdctl` on the nodes can connect without further options", "Url"),
     ] = ()
     fencing_wait_s: Annotated[
         int, Key("the seconds that each fencing waits for sbd's `msgwait` or for `fence_kdump`", least=0)
@@ -79,14 +74,11 @@ class FoundCluster:
     ] = field(default_factory=dict)
     unknown: Annotated[
         tuple[str, ...],
-        Key(
-            "whatever affects a failover and is not understood; `timing` predicts nothing until the list is empty",
-            default=[],
-        ),
+        Key("whatever affects a failover and is not understood; `timing` predicts nothing until the list is empty"),
     ] = ()
     files: Annotated[
         tuple[str, ...],
-        Key("the files that `adopt --files` has read; the servers are then never contacted", "FilePath", default=[]),
+        Key("the files that `adopt --files` has read; the servers are then never contacted", "FilePath"),
     ] = ()
 
 

@@ -148,7 +148,6 @@ class Instance:
         Key(
             "additional lines of `pg_hba.conf`, placed before the rules for `client_networks`",
             "HbaRule",
-            default=[],
             change="in place",
         ),
     ] = ()

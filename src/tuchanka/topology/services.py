@@ -85,7 +85,6 @@ class Archive:
             "`endpoint`. A relative path starts at the topology file's directory",
             "FileOrVariable",
             default=None,
-            change="services",
         ),
     ]
     ca_file: Annotated[
@@ -94,7 +93,6 @@ class Archive:
             "a PEM file with the CA certificates of the S3 service, if its CA isn't public; only with `endpoint`",
             "FileOrVariable",
             default=None,
-            change="services",
         ),
     ]
     full_s: Annotated[
@@ -104,7 +102,6 @@ class Archive:
             "Duration",
             called="full",
             default=None,
-            change="services",
         ),
     ]
     differential_s: Annotated[
@@ -115,7 +112,6 @@ class Archive:
             "Duration",
             called="differential",
             default=None,
-            change="services",
         ),
     ]
     keep_s: Annotated[
@@ -125,7 +121,6 @@ class Archive:
             "Duration",
             called="keep",
             default=14 * 86400,
-            change="services",
         ),
     ]
     timeout_s: Annotated[
@@ -135,7 +130,6 @@ class Archive:
             "Duration",
             called="archive_timeout",
             default=60,
-            change="services",
         ),
     ]
     when_stuck: Annotated[
@@ -144,7 +138,6 @@ class Archive:
             "what happens to unarchived WAL that would fill the disk or exceed `limit`: `drop` leaves a gap in the "
             "archive until the next backup; `wait` keeps the WAL",
             default="drop",
-            change="services",
         ),
     ]
     backup_from: Annotated[
@@ -161,7 +154,6 @@ class Archive:
             "how much WAL may wait for archiving, as a percentage of the data disk or a size such as `1GiB`; by "
             "default, as much as the disk can hold",
             "Limit",
-            change="services",
         ),
     ] = None
     passphrase_file: Annotated[
@@ -170,7 +162,6 @@ class Archive:
             "a file with the passphrase that encrypts the archive; required for servers, and not allowed with "
             "`store`",
             "FileOrVariable",
-            change="services",
         ),
     ] = None
     host: Annotated[
@@ -193,52 +184,37 @@ class Archive:
     ] = None
     processes: Annotated[
         int,
-        Key(
-            "the number of parallel processes for backups, restores and asynchronous archiving",
-            least=1,
-            most=64,
-            change="services",
-        ),
+        Key("the number of parallel processes for backups, restores and asynchronous archiving", least=1, most=64),
     ] = 2
     asynchronous: Annotated[
-        bool,
-        Key("archive all waiting WAL files in parallel, ahead of PostgreSQL's `archive_command`", change="services"),
+        bool, Key("archive all waiting WAL files in parallel, ahead of PostgreSQL's `archive_command`")
     ] = False
-    verify_s: Annotated[
-        int, Key("the interval between verifications of all files", "Duration", called="verify", change="services")
-    ] = VERIFY_S
+    verify_s: Annotated[int, Key("the interval between verifications of all files", "Duration", called="verify")] = (
+        VERIFY_S
+    )
     test_restore_s: Annotated[
         int | None,
         Key(
             "the interval between test restores on a standby, which needs disk space for a second copy",
             "Duration",
             called="test_restore",
-            change="services",
         ),
     ] = None
     backup_at: Annotated[
         str | None,
         Key(
-            "the time of day of backups with an interval of a day or more, in the topology's `timezone`",
-            "TimeOfDay",
-            change="services",
+            "the time of day of backups with an interval of a day or more, in the topology's `timezone`", "TimeOfDay"
         ),
     ] = None
     verify_at: Annotated[
-        str | None,
-        Key("the time of day of verifications, in the topology's `timezone`", "TimeOfDay", change="services"),
+        str | None, Key("the time of day of verifications, in the topology's `timezone`", "TimeOfDay")
     ] = None
     test_restore_at: Annotated[
-        str | None,
-        Key("the time of day of test restores, in the topology's `timezone`", "TimeOfDay", change="services"),
+        str | None, Key("the time of day of test restores, in the topology's `timezone`", "TimeOfDay")
     ] = None
     path: str = ""
     block_incremental: Annotated[
-        bool,
-        Key(
-            "store only the changed blocks of a file in a differential backup, from the next full backup on",
-            change="services",
-        ),
+        bool, Key("store only the changed blocks of a file in a differential backup, from the next full backup on")
     ] = True
     second: Annotated[
         SecondRepository | None,
