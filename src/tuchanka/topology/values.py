@@ -11,15 +11,9 @@ import unicodedata
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Network, IPv6Network
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
-from pydantic import (
-    AfterValidator,
-    BeforeValidator,
-    Field,
-    ValidationInfo,
-    WithJsonSchema,
-)
+from pydantic import AfterValidator, BeforeValidator, Field, ValidationInfo, WithJsonSchema
 
 from tuchanka.topology.body_template import check_template
 from tuchanka.topology.durations import DURATION, read_duration, read_wait
@@ -225,9 +219,8 @@ def _subnet(value: object, longest: int = 29) -> IPv4Network:
         raise ValueError("has host bits set", f'use "{network}"')
     if not 8 <= network.prefixlen <= longest:
         raise ValueError(f"has the prefix length {network.prefixlen}", f"use a length from 8 to {longest}")
-    if network.is_loopback or network.is_multicast or network.is_reserved or network.is_link_local:
-        raise ValueError("is not usable as the machines' network", 'use a private network such as "192.168.89.0/24"')
-    if network.overlaps(IPv4Network("0.0.0.0/8")):
+    is_special = network.is_loopback or network.is_multicast or network.is_reserved or network.is_link_local
+    if is_special or network.overlaps(IPv4Network("0.0.0.0/8")):
         raise ValueError("is not usable as the machines' network", 'use a private network such as "192.168.89.0/24"')
     return network
 
@@ -252,10 +245,9 @@ def _limit(value: object) -> str:
     text = require_text(value)
     if _PERCENT.fullmatch(text):
         return text
-    match = _SIZE.fullmatch(text)
-    if not match:
+    if not _SIZE.fullmatch(text):
         raise ValueError("is neither a percentage nor a size", 'use a value such as "25%" or "1GiB"')
-    return str(int(match[1]) * UNITS[match[2]])
+    return str(_bytes(text))
 
 
 def _agent_parameter(value: object) -> str:
@@ -403,23 +395,23 @@ def _like(*patterns: re.Pattern[str], **more: object) -> WithJsonSchema:
     return WithJsonSchema({"type": "string", **(rules[0] if len(rules) == 1 else {"allOf": rules}), **more})
 
 
-TopologyName = Annotated[str, Matching(_TOPOLOGY_NAME, "isn't a valid name for a deployment", _NAME)]
-GroupName = Annotated[str, Matching(_TOPOLOGY_NAME, "isn't a valid name for a site or a cluster", _NAME)]
-ProviderName = Annotated[str, Matching(_TOPOLOGY_NAME, "isn't a valid provider name", _NAME)]
-FaultName = Annotated[str, Matching(re.compile(r"[a-z][a-z0-9-]{0,60}"), "isn't a valid fault name", _NAME)]
+def _text(pattern: re.Pattern[str], what: str, hint: str) -> Any:
+    """Return the type of the strings that match the pattern."""
+    return Annotated[str, Matching(pattern, what, hint)]
+
+
+TopologyName = _text(_TOPOLOGY_NAME, "isn't a valid name for a deployment", _NAME)
+GroupName = _text(_TOPOLOGY_NAME, "isn't a valid name for a site or a cluster", _NAME)
+ProviderName = _text(_TOPOLOGY_NAME, "isn't a valid provider name", _NAME)
+FaultName = _text(re.compile(r"[a-z][a-z0-9-]{0,60}"), "isn't a valid fault name", _NAME)
 _TIME = r"([01][0-9]|2[0-3]):[0-5][0-9]"
-Window = Annotated[
-    str, Matching(re.compile(f"{_TIME}-{_TIME}"), "isn't a time window", 'use a value such as "22:00-04:30"')
-]
-ServiceName = Annotated[str, Matching(_TOPOLOGY_NAME, "isn't a valid service name", _NAME)]
-InstanceName = Annotated[
-    str,
-    Matching(
-        _INSTANCE,
-        "isn't a valid instance name",
-        "use 1 to 40 lower-case letters, digits and underscores, not starting with a digit",
-    ),
-]
+Window = _text(re.compile(f"{_TIME}-{_TIME}"), "isn't a time window", 'use a value such as "22:00-04:30"')
+ServiceName = _text(_TOPOLOGY_NAME, "isn't a valid service name", _NAME)
+InstanceName = _text(
+    _INSTANCE,
+    "isn't a valid instance name",
+    "use 1 to 40 lower-case letters, digits and underscores, not starting with a digit",
+)
 HostName = Annotated[
     str,
     BeforeValidator(_host_name),
@@ -453,15 +445,13 @@ def _any_client_network(value: object) -> str:
 
 _ANY_NETWORK = re.compile(rf"{_NETWORK.pattern}|[0-9a-fA-F]*:[0-9a-fA-F:]+(/[0-9]{{1,3}})?")
 AnyClientNetwork = Annotated[str, BeforeValidator(_any_client_network), _like(_ANY_NETWORK)]
-ListenAddress = Annotated[
-    str, Matching(re.compile(rf"\*|{_IPV4.pattern}"), "isn't an address to listen on", 'use "*" or an IPv4 address')
-]
+ListenAddress = _text(
+    re.compile(rf"\*|{_IPV4.pattern}"), "isn't an address to listen on", 'use "*" or an IPv4 address'
+)
 Size = Annotated[int, BeforeValidator(_size), _like(_SIZE)]
 Lag = Annotated[int, BeforeValidator(_bytes), _like(_SIZE)]
-Locale = Annotated[str, Matching(_LOCALE, "isn't a locale", 'use a value such as "C.UTF-8" or "en_US.UTF-8"')]
-TimeZone = Annotated[
-    str, Matching(_TIMEZONE, "isn't a time zone", 'use a value such as "Etc/UTC" or "Europe/Berlin"')
-]
+Locale = _text(_LOCALE, "isn't a locale", 'use a value such as "C.UTF-8" or "en_US.UTF-8"')
+TimeZone = _text(_TIMEZONE, "isn't a time zone", 'use a value such as "Etc/UTC" or "Europe/Berlin"')
 Description = Annotated[str, BeforeValidator(_description), WithJsonSchema({"type": "string"})]
 SshKey = Annotated[str, BeforeValidator(_ssh_key), _like(_SSH_KEY)]
 ParameterName = Annotated[str, BeforeValidator(_parameter_name), _like(_PARAMETER)]
@@ -471,85 +461,59 @@ ParameterValue = Annotated[
     BeforeValidator(_parameter_value),
     WithJsonSchema({"type": ["string", "number", "boolean"], "maxLength": 200}),
 ]
-AgentName = Annotated[str, Matching(_AGENT, "isn't the name of a fence agent", 'use a value such as "fence_ipmilan"')]
+AgentName = _text(_AGENT, "isn't the name of a fence agent", 'use a value such as "fence_ipmilan"')
 AgentParameter = Annotated[str, BeforeValidator(_agent_parameter), _like(_AGENT_PARAMETER)]
 AgentValue = Annotated[
     str,
     BeforeValidator(_agent_value),
     WithJsonSchema({"type": ["string", "integer", "boolean"], "pattern": f"^({_AGENT_VALUE.pattern})$"}),
 ]
-FilePath = Annotated[str, Matching(_FILE_PATH, "isn't a valid file name", _FILE_HINT)]
-FileOrVariable = Annotated[str, Matching(_FILE_OR_VARIABLE, "isn't a valid file name or $VARIABLE", _FILE_HINT)]
-SshHost = Annotated[str, Matching(SSH_HOST, "isn't a valid SSH host", "use NAME or USER@NAME")]
-OwnName = Annotated[str, Matching(_OWN_NAME, "isn't a name", "use letters, digits and _.@:/-")]
-ServerPath = Annotated[
-    str, Matching(_SERVER_PATH, "isn't a path", "use an absolute path of letters, digits and _.@+-")
-]
+FilePath = _text(_FILE_PATH, "isn't a valid file name", _FILE_HINT)
+FileOrVariable = _text(_FILE_OR_VARIABLE, "isn't a valid file name or $VARIABLE", _FILE_HINT)
+SshHost = _text(SSH_HOST, "isn't a valid SSH host", "use NAME or USER@NAME")
+OwnName = _text(_OWN_NAME, "isn't a name", "use letters, digits and _.@:/-")
+ServerPath = _text(_SERVER_PATH, "isn't a path", "use an absolute path of letters, digits and _.@+-")
 Directory = Annotated[
     str | dict[str, str], BeforeValidator(read_directory), WithJsonSchema({"type": ["string", "object"]})
 ]
 ArchiveDirectory = Annotated[str, BeforeValidator(read_archive_directory)]
-RepositoryHost = Annotated[
-    str, Matching(_ENDPOINT, "isn't the name of a machine", 'use name or name:port, like "vault"')
-]
-Url = Annotated[str, Matching(_URL, "isn't an address", 'use a value such as "http://10.0.0.1:2379"')]
+RepositoryHost = _text(_ENDPOINT, "isn't the name of a machine", 'use name or name:port, like "vault"')
+Url = _text(_URL, "isn't an address", 'use a value such as "http://10.0.0.1:2379"')
 Duration = Annotated[int, BeforeValidator(read_duration), _like(DURATION)]
 """Seconds."""
 Wait = Annotated[int, BeforeValidator(read_wait), _like(re.compile(f"0s|{DURATION.pattern}"))]
 Limit = Annotated[str, BeforeValidator(_limit), _like(_LIMIT)]
 """A share of a disk, like ``25%``, or a number of bytes."""
-Endpoint = Annotated[
-    str, Matching(_ENDPOINT, "isn't the address of an S3 service", 'use host or host:port, such as "s3.example.com"')
-]
-ServerAddress = Annotated[
-    str, Matching(_ENDPOINT, "isn't the address of a server", 'use host or host:port, such as "dc1.example.com"')
-]
-Bucket = Annotated[
-    str, Matching(_BUCKET, "isn't the name of a bucket", "use 3 to 63 lower-case letters, digits, dots and hyphens")
-]
-Region = Annotated[str, Matching(_REGION, "isn't the name of a region", 'use a value such as "eu-central-1"')]
+Endpoint = _text(_ENDPOINT, "isn't the address of an S3 service", 'use host or host:port, such as "s3.example.com"')
+ServerAddress = _text(_ENDPOINT, "isn't the address of a server", 'use host or host:port, such as "dc1.example.com"')
+Bucket = _text(_BUCKET, "isn't the name of a bucket", "use 3 to 63 lower-case letters, digits, dots and hyphens")
+Region = _text(_REGION, "isn't the name of a region", 'use a value such as "eu-central-1"')
 JobName = Annotated[str, BeforeValidator(_job_name), WithJsonSchema({"type": "string"})]
 Schedule = Annotated[str, BeforeValidator(_schedule), _like(_SCHEDULE)]
-DatabaseName = Annotated[
-    str,
-    Matching(
-        _DATABASE,
-        "isn't a valid database name",
-        "use lower-case letters, digits and underscores, not starting with a digit",
-    ),
-]
-PersonName = Annotated[
-    str,
-    Matching(
-        _PERSON,
-        "isn't a name for a person or a group",
-        "use lower-case letters, digits and _.-, starting with a letter",
-    ),
-]
-RoleName = Annotated[
-    str,
-    Matching(
-        ROLE, "isn't a valid role name", "use lower-case letters, digits and underscores, not starting with a digit"
-    ),
-]
-HbaRule = Annotated[
-    str,
-    Matching(
-        _HBA_RULE,
-        "isn't a host line of pg_hba.conf without a secret",
-        'use a value such as "host shop clerk 10.1.0.0/16 scram-sha-256"',
-    ),
-]
-ShellCommand = Annotated[str, Matching(_STATEMENT, "isn't a command", "use up to 1000 characters")]
+DatabaseName = _text(
+    _DATABASE,
+    "isn't a valid database name",
+    "use lower-case letters, digits and underscores, not starting with a digit",
+)
+PersonName = _text(
+    _PERSON, "isn't a name for a person or a group", "use lower-case letters, digits and _.-, starting with a letter"
+)
+RoleName = _text(
+    ROLE, "isn't a valid role name", "use lower-case letters, digits and underscores, not starting with a digit"
+)
+HbaRule = _text(
+    _HBA_RULE,
+    "isn't a host line of pg_hba.conf without a secret",
+    'use a value such as "host shop clerk 10.1.0.0/16 scram-sha-256"',
+)
+ShellCommand = _text(_STATEMENT, "isn't a command", "use up to 1000 characters")
 BodyTemplate = Annotated[str, AfterValidator(check_template)]
-ReceiverName = Annotated[str, Matching(_TOPOLOGY_NAME, "isn't a valid name for a receiver", _NAME)]
-TimeOfDay = Annotated[
-    str, Matching(re.compile(r"([01][0-9]|2[0-3]):[0-5][0-9]"), "isn't a time of day", 'use a value such as "02:30"')
-]
-Statement = Annotated[str, Matching(_STATEMENT, "isn't a statement", "use up to 1000 characters")]
-Extension = Annotated[str, Matching(_EXTENSION, "isn't an extension", "use its name in CREATE EXTENSION")]
-Package = Annotated[str, Matching(_PACKAGE, "isn't a package", 'use a name such as "postgresql-{version}-pgvector"')]
-NodeFile = Annotated[str, Matching(_NODE_FILE, "isn't a path", "use an absolute path of letters, digits and _.@+-")]
+ReceiverName = _text(_TOPOLOGY_NAME, "isn't a valid name for a receiver", _NAME)
+TimeOfDay = _text(re.compile(_TIME), "isn't a time of day", 'use a value such as "02:30"')
+Statement = _text(_STATEMENT, "isn't a statement", "use up to 1000 characters")
+Extension = _text(_EXTENSION, "isn't an extension", "use its name in CREATE EXTENSION")
+Package = _text(_PACKAGE, "isn't a package", 'use a name such as "postgresql-{version}-pgvector"')
+NodeFile = _text(_NODE_FILE, "isn't a path", "use an absolute path of letters, digits and _.@+-")
 WholeNumber = int
 
 TAKEN_PORTS = {2224: "pcsd", 3121: "pacemaker_remoted", 5403: "corosync-qnetd"}
@@ -576,20 +540,10 @@ _BIND = re.compile(r'[^"\x00-\x1f]{1,250}')
 _LOGIN = re.compile(r'[^"{}\x00-\x1f]{0,250}\{\}[^"{}\x00-\x1f]{0,250}')
 _GROUP = re.compile(r"[^\x00-\x20]([^\x00-\x1f]{0,62}[^\x00-\x20])?")
 _REALM = re.compile(r"[A-Z0-9]([A-Z0-9.-]{0,200}[A-Z0-9])?")
-DistinguishedName = Annotated[
-    str, Matching(_DN, "isn't a distinguished name", 'use a value such as "dc=example,dc=com"')
-]
-DirectoryGroup = Annotated[
-    str, Matching(_GROUP, "isn't a name for a group", "use up to 64 characters, and no space at either end")
-]
-BindName = Annotated[
-    str,
-    Matching(_BIND, "isn't a valid bind name", 'use a value such as "cn=reader,dc=example,dc=com"'),
-]
-LoginName = Annotated[
-    str,
-    Matching(
-        _LOGIN, "has no {} for a person's name", 'use a value such as "{}@example.com" or "uid={},dc=example,dc=com"'
-    ),
-]
+DistinguishedName = _text(_DN, "isn't a distinguished name", 'use a value such as "dc=example,dc=com"')
+DirectoryGroup = _text(_GROUP, "isn't a name for a group", "use up to 64 characters, and no space at either end")
+BindName = _text(_BIND, "isn't a valid bind name", 'use a value such as "cn=reader,dc=example,dc=com"')
+LoginName = _text(
+    _LOGIN, "has no {} for a person's name", 'use a value such as "{}@example.com" or "uid={},dc=example,dc=com"'
+)
 RealmName = Annotated[str, Matching(_REALM, "isn't the name of a realm", 'use a value such as "EXAMPLE.COM"')]
