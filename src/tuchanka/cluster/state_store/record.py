@@ -10,7 +10,7 @@ from dataclasses import KW_ONLY, dataclass
 from functools import cache
 from importlib import import_module
 from pathlib import Path, PurePosixPath
-from typing import Any, Generic, Protocol, TypeVar, cast
+from typing import Any, Generic, TypeVar, cast
 
 from pydantic import TypeAdapter, ValidationError
 
@@ -22,21 +22,8 @@ FORMAT = 4
 """The format of all records together. A change that earlier versions would misread needs a step in ``migrations``."""
 COPIES = "on.servers"
 """The directory in which an administrator has the local copies of the servers' states."""
-
-
-class Migrator(Protocol):
-    """Converts state folders of earlier formats."""
-
-    def preview_migration(self, folder: Path) -> Mapping[str, str | None]:
-        """Return name → new text of each record that the migration changes; ``None`` for a deleted record."""
-
-    def store_migration(self, folder: Path) -> None:
-        """Convert the files of a state folder from an earlier format to the current one, on disk."""
-
-
-def _load_migrator() -> Migrator:
-    """Return the migrator. Like a stack, it is loaded by its name, because it builds on this package."""
-    return cast("Migrator", import_module("tuchanka.migrations.folder"))
+MIGRATIONS = "tuchanka.migrations.folder"
+"""Like a stack, this module is loaded by its name, because it builds on this package."""
 
 
 def preview_migration(folder: Path) -> Mapping[str, str | None]:
@@ -47,7 +34,8 @@ def preview_migration(folder: Path) -> Mapping[str, str | None]:
     marker = RAW_MARKER.read(folder)
     if marker is None or marker.get("format") == FORMAT:
         return {}
-    return _load_migrator().preview_migration(folder)
+    changed: Mapping[str, str | None] = import_module(MIGRATIONS).preview_migration(folder)
+    return changed
 
 
 def make_damage_error(folder: Path, name: str, what: str = "is damaged") -> DeploymentError:
@@ -105,7 +93,7 @@ class TextRecord:
     def _store_migration(self, folder: Path) -> None:
         """Before a write, convert the state folder's files to the current format, unless this record is exempt."""
         if not self.is_raw:
-            _load_migrator().store_migration(folder)
+            import_module(MIGRATIONS).store_migration(folder)
 
 
 @dataclass(frozen=True)
