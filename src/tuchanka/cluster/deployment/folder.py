@@ -1,13 +1,12 @@
 """A deployment's state folder: its marker, its lock, the machines' completed stages, and its topology."""
 
-import contextlib
 import fcntl
 import hashlib
 import os
 import shutil
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Address
 from pathlib import Path
@@ -178,26 +177,16 @@ class StateFolder:
         lock = lock_file(self.path)
         lock.unlink(missing_ok=True)
         for folder in (lock.parent, lock.parent.parent):
-            with contextlib.suppress(OSError):  # another lab's lock is there
+            with suppress(OSError):  # another lab's lock is there
                 folder.rmdir()
 
-    @contextmanager
-    def locked(self, command: str) -> Iterator[None]:
+    def locked(self, command: str) -> AbstractContextManager[None]:
         """Lock the lab for one command, or raise ``DeploymentBusy``; a killed command's lock ends at once."""
-        with _open_locked(lock_file(self.path), self.path) as file:
-            file.truncate(0)
-            file.write(f"'tuchanka {command}' (PID {os.getpid()})")
-            file.flush()
-            yield
+        return _hold_lock(lock_file(self.path), self.path, command)
 
-    @contextmanager
-    def part_locked(self, part: str, command: str) -> Iterator[None]:
+    def part_locked(self, part: str, command: str) -> AbstractContextManager[None]:
         """Lock only one ``part`` of the deployment, for work that may take hours, or raise ``DeploymentBusy``."""
-        with _open_locked(self.path / f"{part}.lock", self.path) as file:
-            file.truncate(0)
-            file.write(f"'tuchanka {command}' (PID {os.getpid()})")
-            file.flush()
-            yield
+        return _hold_lock(self.path / f"{part}.lock", self.path, command)
 
     def free(self) -> bool:
         """Return whether no command has locked the lab."""
@@ -214,6 +203,15 @@ class LabBusy(DeploymentBusy):
     def __init__(self, holder: str, lab: Path) -> None:
         super().__init__(f"{holder} is working on this lab", where=str(lab), hint="wait for that command to finish")
         self.holder = holder
+
+
+@contextmanager
+def _hold_lock(lock: Path, lab: Path, command: str) -> Iterator[None]:
+    with _open_locked(lock, lab) as file:
+        file.truncate(0)
+        file.write(f"'tuchanka {command}' (PID {os.getpid()})")
+        file.flush()
+        yield
 
 
 def _open_locked(lock: Path, lab: Path) -> IO[str]:
@@ -262,10 +260,8 @@ def with_version(text: str, cluster: str, instance: Instance) -> str:
 
     table = ("clusters", cluster, "instances", instance.name)
     text = set_key(text, (*table, "postgresql"), instance.postgresql)
-    if (
-        parse(text, KEPT, existing=True).cluster(cluster).instance(instance.name).failover_slots
-        > instance.failover_slots
-    ):
+    upgraded = parse(text, KEPT, existing=True).cluster(cluster).instance(instance.name)
+    if upgraded.failover_slots > instance.failover_slots:
         return set_key(text, (*table, "failover_slots"), value=False)  # the new version's default takes an ``apply``
     return text
 
