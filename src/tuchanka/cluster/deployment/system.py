@@ -1,6 +1,8 @@
 """What every machine has, whatever its part: names, addresses, time, locale, SSH."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from functools import partial
+from ipaddress import IPv4Address, IPv4Network
 
 from tuchanka.base.files import File
 from tuchanka.machines.base import SECOND_CARD
@@ -29,6 +31,8 @@ CHRONY = "/etc/chrony/chrony.conf"
 NOT_KEPT = "/etc/default/locale"
 CHRONY_UNIT = "/etc/systemd/system/chrony.service.d/tuchanka.conf"
 
+_fill = partial(fill, "tuchanka.cluster.deployment")
+
 
 def system_files(topology: Topology, machine: AnyMachine) -> dict[str, File]:
     """Return path → file of what doesn't depend on the machine's part in a cluster.
@@ -43,43 +47,34 @@ def system_files(topology: Topology, machine: AnyMachine) -> dict[str, File]:
     kind, subnet = registry.kind(topology.provider), find_own_subnet(topology, machine)
     # Debian's unit wants the right to set the clock. A machine without it only measures (chronyd(8), -x).
     unit = {} if kind.sets_clock else {CHRONY_UNIT: File("[Unit]\nConditionCapability=\n")}
+    routed = [other for other in topology.subnets if other != topology.subnet_of(machine.name)]
+    link = _render_link(topology, kind.card(machine), machine.address, subnet, routed)
     return unit | {
         **_render_second_link(topology, machine),
         "/etc/hostname": File(f"{machine.name}\n"),
         "/etc/hosts": File(hosts(topology)),
-        "/etc/systemd/network/10-tuchanka.network": File(
-            fill(
-                "tuchanka.cluster.deployment",
-                "network.j2",
-                card=kind.card(machine),
-                address=f"{machine.address}/{subnet.prefixlen}",
-                gateway=topology.network.find_gateway(subnet),
-                routed=[other for other in topology.subnets if other != topology.subnet_of(machine.name)],
-                domain=topology.domain,
-            )
-        ),
+        "/etc/systemd/network/10-tuchanka.network": File(link),
         CHRONY: File(chrony(topology, machine)),
         "/etc/default/chrony": File(f'DAEMON_OPTS="-F 1{"" if kind.sets_clock else " -x"}"\n'),
         NOT_KEPT: File(f"LANG={topology.locale}\n"),
         "/etc/locale.gen": File(locale_gen(topology.locale)),
         "/etc/timezone": File(f"{topology.timezone}\n"),
-        "/etc/ssh/sshd_config.d/tuchanka.conf": File(fill("tuchanka.cluster.deployment", "sshd.j2")),
+        "/etc/ssh/sshd_config.d/tuchanka.conf": File(_fill("sshd.j2")),
     }
+
+
+def _render_link(
+    topology: Topology, card: str, address: IPv4Address, subnet: IPv4Network, routed: Sequence[object]
+) -> str:
+    own, gateway = f"{address}/{subnet.prefixlen}", topology.network.find_gateway(subnet)
+    return _fill("network.j2", card=card, address=own, gateway=gateway, routed=routed, domain=topology.domain)
 
 
 def _render_second_link(topology: Topology, machine: AnyMachine) -> dict[str, File]:
     if not (address := find_second_address(machine)):
         return {}
     subnet = find_client_subnet(topology, machine.name)
-    text = fill(
-        "tuchanka.cluster.deployment",
-        "network.j2",
-        card=f"Name={SECOND_CARD}",
-        address=f"{address}/{subnet.prefixlen}",
-        gateway=topology.network.find_gateway(subnet),
-        routed=[BEYOND_GATEWAY],
-        domain=topology.domain,
-    )
+    text = _render_link(topology, f"Name={SECOND_CARD}", address, subnet, [BEYOND_GATEWAY])
     return {SECOND_LINK: File(f"{text}\n[Link]\nRequiredForOnline=no\n")}
 
 
@@ -103,7 +98,7 @@ def hosts(topology: Topology, *, for_clients: bool = False) -> str:
     """Return /etc/hosts: every machine and every VIP of the lab, with and without the domain."""
     machines = [(find_client_address(host) if for_clients else host.address, host.name) for host in topology.machines]
     vips = [(vip.address, vip.name) for c in topology.clusters for i in c.instances for vip in i.vips]
-    return fill("tuchanka.cluster.deployment", "hosts.j2", domain=topology.domain, machines=machines, vips=vips)
+    return _fill("hosts.j2", domain=topology.domain, machines=machines, vips=vips)
 
 
 def locale_gen(locale: str) -> str:
@@ -127,11 +122,5 @@ def chrony(topology: Topology, machine: AnyMachine) -> str:
         others = [node for node in topology.cluster_of(machine.name).nodes if node.name != machine.name]
     else:
         others = [] if witness else list(topology.clusters[0].nodes)
-    return fill(
-        "tuchanka.cluster.deployment",
-        "chrony.j2",
-        is_witness=is_witness,
-        witness=witness,
-        others=others,
-        subnets=(*topology.subnets, *list_client_subnets(topology)),
-    )
+    subnets = (*topology.subnets, *list_client_subnets(topology))
+    return _fill("chrony.j2", is_witness=is_witness, witness=witness, others=others, subnets=subnets)
