@@ -196,12 +196,8 @@ async def together(*work: Coroutine[Any, Any, T]) -> list[T]:
 
 async def both(first: Coroutine[Any, Any, T], second: Coroutine[Any, Any, U]) -> tuple[T, U]:
     """Do two different things at the same time, and return what each gives; failures are as with ``together``."""
-    try:
-        async with asyncio.TaskGroup() as group:
-            tasks = group.create_task(first), group.create_task(second)
-    except BaseExceptionGroup as failures:
-        raise first_of(failures) from failures
-    return tasks[0].result(), tasks[1].result()
+    results: list[Any] = await together(first, second)
+    return results[0], results[1]
 
 
 async def apart(*work: Coroutine[Any, Any, T]) -> tuple[list[T], list[TuchankaError]]:

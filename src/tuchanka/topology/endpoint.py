@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
 from typing import Literal
 
-from tuchanka.topology.instance import NO_VIP, Instance, Vip
+from tuchanka.topology.instance import Instance, Vip
 from tuchanka.topology.links import find_client_address, has_two_networks, list_client_subnets
 from tuchanka.topology.network import PROXY, Witness
 from tuchanka.topology.replicas import Replica
@@ -45,7 +45,7 @@ def find_endpoint(topology: Topology, instance: Instance) -> Endpoint:
 
 def find_direct_endpoint(topology: Topology, instance: Instance) -> Endpoint:
     """Return where clients reach the primary without a proxy: at its VIP, or else in the list of nodes."""
-    if instance.primary_vip != NO_VIP:
+    if instance.has_vip:
         return Endpoint("vip", (instance.primary_vip,), instance.port)
     return list_nodes(topology, instance)
 

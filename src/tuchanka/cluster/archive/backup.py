@@ -132,20 +132,13 @@ async def make_backup(
     with require_archive(node, instance):
         full = (await add_damage(machine, instance, archive)).last_full
     kind = "full" if full and full.damaged else kind
-    name = f"{kind} backup"
-    if (running := await find_work(machine, paths, lane=repository.qualify(LANE))) and running.kind != name:
-        await wait_for_work(machine, paths, note, lane=repository.qualify(LANE))
+    name, lane = f"{kind} backup", repository.qualify(LANE)
+    if (running := await find_work(machine, paths, lane=lane)) and running.kind != name:
+        await wait_for_work(machine, paths, note, lane=lane)
     await psql_long(machine, port, pgbackrest.BEFORE, what="the checkpoint")
     total = int((await psql_long(machine, port, SIZE, what="the size")).stdout or 0) if kind == "full" else 0
     make_work = partial(
-        Work,
-        name,
-        paths,
-        lane=repository.qualify(LANE),
-        program="pgbackrest",
-        counter="rchar",
-        total_bytes=total,
-        throttled=True,
+        Work, name, paths, lane=lane, program="pgbackrest", counter="rchar", total_bytes=total, throttled=True
     )
     what = "the end of another backup"
     await wait_until(made, deadline_s=STILL_S, interval_s=1.0, what=what, remaining=lambda: others.remaining)

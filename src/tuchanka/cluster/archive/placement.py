@@ -1,6 +1,7 @@
 """Decides on which node an instance is recovered, and whether the new copy fits beside the old data."""
 
 from dataclasses import dataclass, replace
+from itertools import chain
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.runner import Runner
@@ -76,12 +77,7 @@ async def add_known_timelines(deployment: Deployment, instance: Instance, point:
         return [] if is_recovering else await list_histories(machine, data)
 
     histories = await together(*(list_known(deployment.machine(node)) for node in instance.nodes))
-    return replace(
-        point,
-        newest_timeline=max(
-            [point.newest_timeline, *(timeline for timelines in histories for timeline in timelines)]
-        ),
-    )
+    return replace(point, newest_timeline=max([point.newest_timeline, *chain.from_iterable(histories)]))
 
 
 async def choose_place(

@@ -6,13 +6,13 @@ After a change of the driver, the kernel series, the board or the firmware, a no
 watchdog, or its old factor if that is higher.
 """
 
-import hashlib
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Literal
 
+from tuchanka.cluster.deployment.record import digest
 from tuchanka.cluster.state_store.record import Record
 from tuchanka.topology.machines import UNMEASURED_FACTOR
 from tuchanka.topology.types import Topology
@@ -106,7 +106,7 @@ class ResetFactors:
 
     def factors_for(self, text: str) -> Mapping[str, float]:
         """Return cluster → watchdog reset factor of the change to this topology text, or else the applied ones."""
-        return self.begun.get(_hash(text), self.applied)
+        return self.begun.get(digest(text), self.applied)
 
 
 RECORD = Record("watchdogs.json", ResetFactors)
@@ -129,7 +129,7 @@ def record_begun(folder: Path, text: str, topology: Topology) -> None:
     An interrupted change is resumed with the same factors (the time until a reset, divided by the timeout).
     """
     record = read_record(folder)
-    _write(folder, replace(record, begun={**record.begun, _hash(text): factors_of(topology)}))
+    _write(folder, replace(record, begun={**record.begun, digest(text): factors_of(topology)}))
 
 
 def record_applied(folder: Path, factors: Mapping[str, float]) -> None:
@@ -158,10 +158,6 @@ def with_factors(topology: Topology, factors: Mapping[str, float]) -> Topology:
         return topology
     clusters = (replace(cluster, reset_factor=factors.get(cluster.name, 1.0)) for cluster in topology.clusters)
     return replace(topology, clusters=tuple(clusters))
-
-
-def _hash(text: str) -> str:
-    return hashlib.sha256(text.encode()).hexdigest()
 
 
 def _write(folder: Path, record: ResetFactors) -> None:

@@ -21,7 +21,7 @@ from tuchanka.base.durations import format_duration
 from tuchanka.cluster.alarm_rules import ADVISORY, LINK_ALARMS, OUTLOOK_ALARMS
 from tuchanka.cluster.alarms import Judged
 from tuchanka.cluster.incidents.news import Incident, News
-from tuchanka.cluster.incidents.outages import Outage, find_outages
+from tuchanka.cluster.incidents.outages import find_outages
 from tuchanka.cluster.incidents.reports import DOWN_S, NO_ACTION, Report, Situation, report_alarm, report_service
 from tuchanka.cluster.incidents.service import judge_service, list_lost_copies
 from tuchanka.cluster.incidents.timeline import add_flapping, merge_events
@@ -90,11 +90,6 @@ def _has_outage_since(situation: Situation, sent_at: float, wall: float) -> bool
         return situation.down_s >= least_s and wall - situation.down_s > sent_at
     ends = (outage.ended for outage in situation.outages if outage.ended and outage.ended - outage.began >= least_s)
     return situation.up_s >= CALM_S and any(sent_at < ended < wall for ended in ends)
-
-
-def _list_outages_since(start: float, events: Sequence[NodeEvent], instances: Sequence[Instance]) -> list[Outage]:
-    """Return the outages in the events that have ended at the time ``start`` or later."""
-    return [outage for outage in find_outages(events, instances) if (outage.ended or 0) >= start]
 
 
 def _was_told_to_stop(node: str, instance: str, story: Sequence[NodeEvent]) -> bool:
@@ -211,7 +206,8 @@ class Desk:
         service = judge_service(instances, self.node, news, may_be_busy=self.situation.mute_s < BUSY_S)
         events, steady_at = add_flapping(merge_events(chain.from_iterable(self._events.values())))
         story = [event for event in events if event.number > self.settled.get(event.node, 0)]
-        outages = _list_outages_since(story[0].time, events, instances) if story else []
+        outages = find_outages(events, instances) if story else []
+        outages = [outage for outage in outages if (outage.ended or 0) >= story[0].time]
         is_flapping = wall < steady_at and any(event.kind == "link-flapping" for event in story)
         stopped = frozenset(self.stopped)
         return Situation(self.cluster, service, news, story, outages, stopped=stopped, is_flapping=is_flapping)
