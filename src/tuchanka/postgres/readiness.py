@@ -246,14 +246,8 @@ def check_standby(standby: Facts, primary: Facts | None) -> Iterator[Finding]:
             "paused", f"has WAL replay paused{last_commit}", "run 'select pg_wal_replay_resume()' on the standby"
         )
     if standby.sorts:
-        yield Finding(
-            "sorting",
-            (
-                f"may return wrong results from indexes: {_name_databases(standby.sorts)} was indexed with another "
-                "version of ICU or glibc"
-            ),
-            "install the primary's OS release on the standby, which is not promoted while their versions differ",
-        )
+        hint = "install the primary's OS release on the standby, which is not promoted while their versions differ"
+        yield Finding("sorting", f"may return wrong results from indexes: {_describe_sorting(standby.sorts)}", hint)
     if standby.delay_s:
         yield Finding(
             "delayed",
@@ -295,14 +289,8 @@ def check_startup(server: Facts) -> Iterator[Finding]:
 def check_primary(server: Facts) -> Iterator[Finding]:
     """Yield what is wrong with a primary: collations, WAL, refused writes, old transaction IDs and slots."""
     if server.sorts:
-        yield Finding(
-            "sorting",
-            (
-                f"may miss rows and accept duplicates: {_name_databases(server.sorts)} was indexed with another "
-                "version of ICU or glibc"
-            ),
-            "run 'reindex database', then 'alter database … refresh collation version'",
-        )
+        hint = "run 'reindex database', then 'alter database … refresh collation version'"
+        yield Finding("sorting", f"may miss rows and accept duplicates: {_describe_sorting(server.sorts)}", hint)
     if segment := (server.files or {}).get("no_wal"):
         yield Finding(
             "wal",
@@ -330,30 +318,32 @@ def check_primary(server: Facts) -> Iterator[Finding]:
             f"{oldest['database']} in time" + (f", because {holder['what']} needs its old rows" if is_held else ""),
             f"{'end that, then ' if is_held else ''}run 'vacuum (freeze)' in that database, and check autovacuum",
         )
-    for slot in server.slots:
-        if slot["status"] == "lost" or slot.get("why"):
-            yield _report_lost_slot(slot)
-        elif slot["status"] == "unreserved":
-            yield Finding(
-                "slot",
-                f"has the slot {slot['name']}, which is about to lose required WAL",
-                f"reconnect the slot's client, or run 'select pg_drop_replication_slot('{slot['name']}')'",
-            )
-        elif slot["name"].startswith(COPY_SLOT) and slot["kept"] and slot["kept"] > (slot["safe"] or MUCH_WAL):
-            yield Finding(
-                "slot",
-                (
-                    f"retains {size(slot['kept'])} of WAL in the slot {slot['name']}; after "
-                    f"{size(slot['safe'] or 0)} more, that standby needs a new base backup"
-                ),
-                "restore the standby's node, or raise max_slot_wal_keep_size if disk space allows",
-            )
-        elif not slot["active"] and slot["kept"] and slot["kept"] > (slot["safe"] or MUCH_WAL):
-            yield Finding(
-                "slot",
-                f"retains {size(slot['kept'])} of WAL for the inactive slot {slot['name']}",
-                f"reconnect the slot's client, or run 'select pg_drop_replication_slot('{slot['name']}')'",
-            )
+    yield from filter(None, map(_check_slot, server.slots))
+
+
+def _check_slot(slot: Mapping[str, Any]) -> Finding | None:
+    """Return a finding for a replication slot that is invalid, is about to be, or retains much WAL."""
+    name, kept = slot["name"], slot["kept"]
+    drop = f"run 'select pg_drop_replication_slot('{name}')'"
+    reconnect = f"reconnect the slot's client, or {drop}"
+    if slot["status"] == "lost" or slot.get("why"):
+        why = LOST.get(slot.get("why") or "", "has lost WAL that its client needs")
+        then = "have the slot's client create a new slot and resynchronize"
+        if slot["type"] == "physical":
+            then = "rebuild that standby"
+        hint = f"the slot can't be recovered; {drop}, then {then}"
+        return Finding("slot", f"has the slot {name}, which {why}", hint)
+    if slot["status"] == "unreserved":
+        return Finding("slot", f"has the slot {name}, which is about to lose required WAL", reconnect)
+    if not kept or kept <= (slot["safe"] or MUCH_WAL):
+        return None
+    if name.startswith(COPY_SLOT):
+        outlook = f"after {size(slot['safe'] or 0)} more, that standby needs a new base backup"
+        hint = "restore the standby's node, or raise max_slot_wal_keep_size if disk space allows"
+        return Finding("slot", f"retains {size(kept)} of WAL in the slot {name}; {outlook}", hint)
+    if slot["active"]:
+        return None
+    return Finding("slot", f"retains {size(kept)} of WAL for the inactive slot {name}", reconnect)
 
 
 def report_read_only(server: Facts) -> Finding:
@@ -368,21 +358,6 @@ def report_read_only(server: Facts) -> Finding:
         f"refuses writes {scope} ({READ_ONLY})",
         f"unless this is intended, run '{reset} {READ_ONLY}'{reload}",
         is_limited_to_database=server.read_only_by == "database",
-    )
-
-
-def _report_lost_slot(slot: Mapping[str, Any]) -> Finding:
-    """Return the finding for an invalidated replication slot, whose client cannot go on with it."""
-    why = LOST.get(slot.get("why") or "", "has lost WAL that its client needs")
-    next_step = (
-        "rebuild that standby"
-        if slot["type"] == "physical"
-        else "have the slot's client create a new slot and resynchronize"
-    )
-    return Finding(
-        "slot",
-        f"has the slot {slot['name']}, which {why}",
-        f"the slot can't be recovered; run 'select pg_drop_replication_slot('{slot['name']}')', then {next_step}",
     )
 
 
@@ -402,10 +377,9 @@ def report_closed_standby(primary: Facts | None) -> Finding:
     )
 
 
-def _name_databases(names: Sequence[str]) -> str:
-    """Return words that name the first of these databases, and count the others."""
-    more = len(names) - 1
-    return f"the database {names[0]}{f' (and {more} more)' if more else ''}"
+def _describe_sorting(databases: Sequence[str]) -> str:
+    more = f" (and {len(databases) - 1} more)" if databases[1:] else ""
+    return f"the database {databases[0]}{more} was indexed with another version of ICU or glibc"
 
 
 def count_sync_standbys(names: str) -> int:
