@@ -8,7 +8,6 @@ and pages safe. The lint makes a finding of each difference; a trial doesn't pro
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from types import MappingProxyType
 from typing import Literal
 
 from tuchanka.topology.instance import Instance
@@ -76,8 +75,8 @@ class Loss:
     Without guarantees it gives up nothing that a trial promises: what it leads to is worth knowing all the same.
     """
 
-    guarantees: frozenset[Guarantee]
     consequence: str
+    guarantees: tuple[Guarantee, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,92 +94,83 @@ class Guarded:
     synchronous: bool = False
 
 
-def _loss(consequence: str, *guarantees: Guarantee) -> Loss:
-    """Return the record that a setting gives up these durability ``guarantees``, with its ``consequence``."""
-    return Loss(frozenset(guarantees), consequence)
-
-
-GUARDED: Mapping[str, Guarded] = MappingProxyType(
-    {
-        "synchronous_commit": Guarded(
-            "on",
-            commit_level,
-            {
-                "off": _loss(
-                    "a commit is acknowledged before it is on any disk: a crash or a failover loses that commit",
-                    *("durable", "replicated"),
-                ),
-                "local": _loss(
-                    "a commit is acknowledged before a standby has received it, so a failover can lose that commit",
-                    "replicated",
-                ),
-                "remote_write": _loss(
-                    (
-                        "a commit is acknowledged before it is on a standby's disk: "
-                        "the loss of both machines loses that commit"
-                    ),
-                    "replicated",
-                ),
-            },
-        ),
-        "fsync": Guarded(
-            "on",
-            boolean,
-            {
-                "off": _loss(
-                    "writes are not flushed to disk: a crash of a machine loses commits and damages its data",
-                    *("durable", "replicated", "undamaged"),
-                )
-            },
-        ),
-        "full_page_writes": Guarded(
-            "on",
-            boolean,
-            {
-                "off": _loss(
-                    "a page that was half written at a crash stays damaged, and pg_rewind refuses to repair a copy",
-                    *("durable", "undamaged"),
-                )
-            },
-        ),
-        "data_sync_retry": Guarded(
-            "off",
-            boolean,
-            {
-                "on": _loss(
-                    "after a failed write to a disk the server continues as if it had succeeded: commits are lost",
-                    *("durable", "undamaged"),
-                )
-            },
-        ),
-        "zero_damaged_pages": Guarded(
-            "off",
-            boolean,
-            {"on": _loss("a damaged page is treated as empty: its rows are lost", "durable", "undamaged")},
-        ),
-        "ignore_checksum_failure": Guarded(
-            "off", boolean, {"on": _loss("a damaged page is read as if it were intact", "undamaged")}
-        ),
-        "ignore_invalid_pages": Guarded(
-            "off",
-            boolean,
-            {"on": _loss("recovery skips WAL that it can't apply: those rows are lost", "durable", "undamaged")},
-        ),
-        # finish_xact_command (src/backend/tcop/postgres.c) switches it off before a transaction commits, so only a
-        # commit in the middle of a statement meets it. Tried with 15 and 17; transaction_timeout ends no such wait.
-        "statement_timeout": Guarded(
-            "0",
-            limit,
-            {
-                "some": _loss(
-                    "a COMMIT in a procedure or a DO block stops waiting for the standby at that timeout, "
-                    "and is acknowledged without the standby; other commits keep waiting"
-                )
-            },
-            synchronous=True,
-        ),
-    }
-)
+GUARDED: Mapping[str, Guarded] = {
+    "synchronous_commit": Guarded(
+        "on",
+        commit_level,
+        {
+            "off": Loss(
+                "a commit is acknowledged before it is on any disk: a crash or a failover loses that commit",
+                ("durable", "replicated"),
+            ),
+            "local": Loss(
+                "a commit is acknowledged before a standby has received it, so a failover can lose that commit",
+                ("replicated",),
+            ),
+            "remote_write": Loss(
+                "a commit is acknowledged before it is on a standby's disk: "
+                "the loss of both machines loses that commit",
+                ("replicated",),
+            ),
+        },
+    ),
+    "fsync": Guarded(
+        "on",
+        boolean,
+        {
+            "off": Loss(
+                "writes are not flushed to disk: a crash of a machine loses commits and damages its data",
+                ("durable", "replicated", "undamaged"),
+            )
+        },
+    ),
+    "full_page_writes": Guarded(
+        "on",
+        boolean,
+        {
+            "off": Loss(
+                "a page that was half written at a crash stays damaged, and pg_rewind refuses to repair a copy",
+                ("durable", "undamaged"),
+            )
+        },
+    ),
+    "data_sync_retry": Guarded(
+        "off",
+        boolean,
+        {
+            "on": Loss(
+                "after a failed write to a disk the server continues as if it had succeeded: commits are lost",
+                ("durable", "undamaged"),
+            )
+        },
+    ),
+    "zero_damaged_pages": Guarded(
+        "off",
+        boolean,
+        {"on": Loss("a damaged page is treated as empty: its rows are lost", ("durable", "undamaged"))},
+    ),
+    "ignore_checksum_failure": Guarded(
+        "off", boolean, {"on": Loss("a damaged page is read as if it were intact", ("undamaged",))}
+    ),
+    "ignore_invalid_pages": Guarded(
+        "off",
+        boolean,
+        {"on": Loss("recovery skips WAL that it can't apply: those rows are lost", ("durable", "undamaged"))},
+    ),
+    # finish_xact_command (src/backend/tcop/postgres.c) switches it off before a transaction commits, so only a
+    # commit in the middle of a statement meets it. Tried with 15 and 17; transaction_timeout ends no such wait.
+    "statement_timeout": Guarded(
+        "0",
+        limit,
+        {
+            "some": Loss(
+                "a COMMIT in a procedure or a DO block stops waiting for the standby at that timeout, "
+                "and is acknowledged without the standby; other commits keep waiting"
+            )
+        },
+        synchronous=True,
+    ),
+}
 """Parameters by which an owner can give up a guarantee; an instance's ``accept`` names those that are meant."""
 
 
@@ -221,7 +211,7 @@ def weaknesses(instance: Instance) -> tuple[Weakness, ...]:
             continue
         loss = parameter.losses.get(value)
         if loss:
-            unsafe.append(Weakness(name, value, loss.guarantees, loss.consequence))
+            unsafe.append(Weakness(name, value, frozenset(loss.guarantees), loss.consequence))
     return tuple(unsafe)
 
 
