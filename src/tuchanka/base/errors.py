@@ -1,23 +1,4 @@
-"""The exception classes, with their exit statuses.
-
-::
-
-    TuchankaError                 exit status 3: the command failed
-    ├── InputError                2: usage or bad input
-    │   ├── TopologyError         the topology file can't be read or contradicts itself
-    │   ├── NotConfirmed          an action needs a confirmation that wasn't given
-    │   └── UnknownName           a node, cluster, instance, fault or snapshot that doesn't exist
-    ├── NotHeld                   1: the command ran, but its check failed (such as a trial)
-    ├── HostError                 this host lacks something (root, a program, a kernel feature, disk space)
-    ├── ImageError                the base image can't be built, or the cached one is broken
-    ├── DeploymentError           the deployment's state doesn't allow the operation
-    │   └── DeploymentBusy        another command holds the deployment's lock
-    ├── MachineError              a machine can't be started, reached or stopped
-    │   ├── NoRoot                the SSH login succeeds, but sudo is refused
-    │   └── CommandFailed         a command in a machine ended with a status other than 0
-    ├── RestoreRefused            the restore could destroy data that nothing else has
-    ├── SwitchoverRefused         a planned move would lose commits, or stop the service
-    └── DeadlineExceeded          a wait reached its deadline
+"""The exception classes. The exit status is 1 for a failed check, 2 for usage or bad input, and otherwise 3.
 
 An error is one line that says *what* is wrong, *where* (file and key, node, command) and *what to do*.
 Its *code* names the cause for programs, and defaults to the class's code; ui/cli/reference.toml explains each code.

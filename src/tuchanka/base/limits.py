@@ -17,11 +17,7 @@ LONG_KEY = re.compile(rf"""(?:\.[ \t]*(?:[\w-]+|"[^"\\\n]*(?:\\.[^"\\\n]*)*"|'[^
 
 
 def read_lines(text: IO[str], *, where: str, hint: str) -> Iterator[str]:
-    """Yield the lines of a file, with their ends.
-
-    Raises:
-        InputError: a line is longer than ``LONGEST_LINE``.
-    """
+    """Yield the lines of a file, with their ends; raise ``InputError`` for one longer than ``LONGEST_LINE``."""
     for number in count(1):
         line = text.readline(LONGEST_LINE + 1)
         if len(line) > LONGEST_LINE:

@@ -116,7 +116,6 @@ def _select_proven(state: ClusterState, metrics: Sequence[Metric]) -> Iterator[M
 
 
 def _measure_jobs(cluster: Cluster, stuck_jobs: Mapping[str, int]) -> Iterator[Metric]:
-    """Yield the number of stuck jobs for each of the cluster's instances that has jobs."""
     for name in (instance.name for instance in cluster.instances if instance.name in stuck_jobs):
         yield Metric("tuchanka_instance_jobs_stuck", {"cluster": cluster.name, "instance": name}, stuck_jobs[name])
 
@@ -164,7 +163,6 @@ def _attach_findings(metric: Metric, findings: Iterable[Finding]) -> Metric:
 
 
 def _measure_parts(cluster: Cluster, state: ClusterState, machines: Iterable[str]) -> Iterator[Metric]:
-    """Yield the metrics of the cluster manager, the nodes, the machines' services, the instances and the VIPs."""
     labels = {"cluster": state.name}
     yield from _measure_cluster_manager(cluster, state)
     yield from _measure_nodes(cluster, state)
@@ -193,7 +191,6 @@ def _measure_cluster_manager(cluster: Cluster, state: ClusterState) -> Iterator[
 
 
 def _measure_nodes(cluster: Cluster, state: ClusterState) -> Iterator[Metric]:
-    """Yield the metrics of each node, and of each node's fencing device."""
     for node in state.nodes:
         labels = {"cluster": state.name, "node": node.name}
         yield Metric("tuchanka_node_online", labels, float(node.online))
@@ -208,7 +205,6 @@ def _measure_nodes(cluster: Cluster, state: ClusterState) -> Iterator[Metric]:
 
 
 def _measure_instance(state: ClusterState, instance: InstanceState) -> Iterator[Metric]:
-    """Yield the metrics of an instance, of its synchronous pair, and of its copies."""
     labels = {"cluster": state.name, "instance": instance.name}
     has_other_server = any(copy.other_server for copy in instance.copies)
     # During an upgrade, the other servers are those of the new version, which the nodes' files do not describe yet.

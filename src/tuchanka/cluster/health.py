@@ -310,7 +310,6 @@ def _check_primary_count(instance: InstanceState) -> Iterator[Finding]:
 
 
 def _report_pair(instance: str, pair: PairState) -> Finding:
-    """Return the finding for a synchronous pair that is unhealthy."""
     code, alarms = PAIR_CODES[pair.mode], ["PairWaiting", "RunningAlone", "PairNotReady"]
     if pair.blocked:
         code = "commits"

@@ -49,11 +49,7 @@ def find_node_unknowns(state: ClusterState, node: str) -> Iterator[str]:
 async def observe_until_known(
     observe: Callable[[], Awaitable[State]], find_unknowns: Callable[[State], Iterable[str]]
 ) -> State:
-    """Return the first observation in which ``find_unknowns`` finds nothing.
-
-    Raises:
-        DeadlineExceeded: something stays unknown.
-    """
+    """Return the first observation in which ``find_unknowns`` finds nothing, or raise ``DeadlineExceeded``."""
     unknown = ""
 
     async def observe_once() -> State | None:

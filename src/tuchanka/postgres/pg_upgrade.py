@@ -103,11 +103,7 @@ async def lost(machine: Runner, old: InstancePaths, port: int) -> tuple[str, ...
 
 
 async def check_release(machine: Runner, old: InstancePaths, port: int, new: InstancePaths) -> None:
-    """Refuse a release of the new version that can't read what the running server has in its catalogue.
-
-    Raises:
-        DeploymentError: so it is.
-    """
+    """Raise ``DeploymentError`` for a release of the new version that can't read the running server's catalogue."""
     # Whether it is there at all, is another question.
     reads = ["sh", "-c", 'test ! -e "$0" || grep -q "$1" "$0"', f"{new.programs}/pg_dump", COLUMN_VERSION]
     if (await machine.run(reads, check=False)).status == 0:

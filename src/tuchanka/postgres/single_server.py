@@ -143,11 +143,7 @@ async def find_ports(machine: Executor) -> list[int]:
 
 
 async def read_single_server(system: System, machine: Executor, port: int) -> SingleServer:
-    """Read the server on a port.
-
-    Raises:
-        DeploymentError: no server lets the user postgres in there.
-    """
+    """Read the server on a port; raise ``DeploymentError`` if no server lets the user postgres in there."""
     (told,) = await _ask(machine, port, OF_SERVER)
     running = told["running"]
     configured = {name: value for name, value, _ in told["lines"]} | told["options"]

@@ -79,7 +79,6 @@ def drop_cluster_rules(text: str, roles: Collection[str]) -> str:
 
 
 def _is_only_for(rule: str, roles: Collection[str]) -> bool:
-    """Say whether a line of pg_hba.conf names no users other than these ``roles``."""
     users = "".join(rule.split()[2:3])
     return all(user.strip('"') in roles for user in users.split(","))
 

@@ -118,7 +118,6 @@ def parse(text: str, source: str, relative_to: Path | None = None, *, existing: 
 # text. Each is read once.
 @lru_cache(maxsize=8)
 def _parsed(text: str, source: str, folder: Path, existing: bool) -> Topology:
-    """Parse and validate a topology's text; relative paths begin at ``folder``. See ``load`` for ``existing``."""
     try:
         text.encode("utf-8")
         document = parse_toml(text)

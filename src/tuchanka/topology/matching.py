@@ -24,11 +24,7 @@ class Matching:
     hint: str
 
     def check(self, value: object) -> str:
-        """Return the value.
-
-        Raises:
-            ValueError: it is something else.
-        """
+        """Return the value, or raise ``ValueError(what, hint)``."""
         text = require_text(value)
         if not self.pattern.fullmatch(text):  # "$" would let a newline through
             raise ValueError(self.what, self.hint)

@@ -20,11 +20,7 @@ EXAMPLE = 'use a path like "/srv/postgresql/{version}/shop"'
 
 
 def read_directory(value: object) -> object:
-    """Return a path, or a table of version → path, without slashes at the ends.
-
-    Raises:
-        ValueError: what is wrong, and what to do.
-    """
+    """Return a path, or a table of version → path, without final slashes; or raise ``ValueError(what, hint)``."""
     if not isinstance(value, dict):
         return _read_path(value)
     if not value or not all(version.isdecimal() for version in value):
@@ -42,11 +38,7 @@ def _read_path(value: object) -> str:
 
 
 def read_archive_directory(value: object) -> str:
-    """Return the path of the archive's directory, without a slash at the end.
-
-    Raises:
-        ValueError: what is wrong, and what to do.
-    """
+    """Return the path of the archive's directory, without a final slash; or raise ``ValueError(what, hint)``."""
     path, example = value.rstrip("/") if isinstance(value, str) else "", 'use a path like "/mnt/archive"'
     if len(path) > LONGEST or "{" in path or not PATH.fullmatch(f"{path}/name"):
         raise ValueError("isn't an absolute path in letters, digits and _.@+-", example)

@@ -44,11 +44,7 @@ async def find_repository(machine: Runner, instance: str, name: str = "") -> Run
 
 
 def must_be_archived(deployment: Deployment, instance: Instance) -> None:
-    """Refuse an instance without an archive.
-
-    Raises:
-        DeploymentError: it has none.
-    """
+    """Raise ``DeploymentError`` for an instance without an archive."""
     if deployment.topology.archive is None or not instance.archive:
         what = f"{instance.name} has no archive"
         hint = "see docs/backup.md to configure an archive"

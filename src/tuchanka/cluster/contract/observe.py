@@ -42,8 +42,4 @@ class Observer(Protocol):
         """Say whether the cluster has dealt with the loss of a node: it is fenced, and the rest has quorum."""
 
     async def wait_healthy(self, deployment: Deployment, cluster: Cluster, note: Note) -> ClusterState:
-        """Wait until the cluster is healthy; ``note`` is told what is still missing.
-
-        Raises:
-            DeadlineExceeded: it wasn't in time; the message says why not.
-        """
+        """Wait until the cluster is healthy, or raise ``DeadlineExceeded``; it and ``note`` say what is missing."""

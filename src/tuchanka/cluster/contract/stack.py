@@ -35,11 +35,7 @@ class Stack(Observer, Installer, Operator, Restorer, Auditor, Protocol):
 
 
 def require_part(part: Part | None, cluster: Cluster) -> Part:
-    """Return an optional part of the cluster's stack.
-
-    Raises:
-        DeploymentError: the cluster's stack lacks the part.
-    """
+    """Return an optional part of the cluster's stack, or raise ``DeploymentError`` if the stack lacks it."""
     if part is None:
         what = f"this operation is not supported on a {cluster.stack.capitalize()} cluster"
         hint = "see docs/setups.md#patroni for the supported operations"
@@ -54,11 +50,7 @@ def primary_of(roles: Mapping[str, str]) -> str | None:
 
 
 def find_standby_and_primary(cluster: Cluster, instance: Instance, roles: Mapping[str, str]) -> tuple[str, str]:
-    """Return the node of the instance's first standby, and the node of its primary.
-
-    Raises:
-        DeploymentError: there is no such pair.
-    """
+    """Return the nodes of the instance's first standby and of its primary, or raise ``DeploymentError``."""
     standby = next((node for node, role in roles.items() if role == "standby"), None)
     primary = primary_of(roles)
     if standby is None or primary is None:
@@ -70,11 +62,7 @@ def find_standby_and_primary(cluster: Cluster, instance: Instance, roles: Mappin
 
 
 async def find_primary_node(deployment: Deployment, cluster: Cluster, instance: Instance) -> str:
-    """Return the node with the instance's primary.
-
-    Raises:
-        DeploymentError: there is none.
-    """
+    """Return the node with the instance's primary, or raise ``DeploymentError`` if there is none."""
     seen = (await stack_of(cluster).observe(deployment, cluster)).instance(instance.name)
     if seen.primary is None and seen.is_primary_unknown:
         what = f"the primary of {instance.name} is unknown, because a node gave no answer"
@@ -123,9 +111,5 @@ def _stack(name: StackName, module: str = "stack") -> Stack:
 
 
 async def observe_for_decision(deployment: Deployment, cluster: Cluster) -> ClusterState:
-    """Return a state that shows whether the cluster runs, and where its primaries are.
-
-    Raises:
-        DeadlineExceeded: the nodes leave that open.
-    """
+    """Return a state that shows if the cluster runs and where its primaries are, or raise ``DeadlineExceeded``."""
     return await observe_until_known(lambda: stack_of(cluster).observe(deployment, cluster), find_start_unknowns)

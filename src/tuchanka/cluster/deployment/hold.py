@@ -142,7 +142,6 @@ class Hold:
         self._voters = self._admit(_voters_of(applied), failed) if applied else {*self._logins}
 
     def _servers(self, names: Iterable[str]) -> list[Server]:
-        """Return the named servers, sorted by name."""
         return [server_of(self.topology, name) for name in sorted(names)]
 
     def _applied(self) -> Topology | None:
@@ -188,8 +187,6 @@ class Hold:
         Raise ``NoMajority`` if most voters (nodes and witness) are not locked, or no reachable node has the newest
         state; ``failed`` has the reasons. The override (``--without-majority``) goes on instead, and makes the next
         state version outrank the others.
-
-        Without a majority of the ``voters``, or without the newest state, raise ``NoMajority`` unless overridden.
         """
         locked, missing = voters & self._logins.keys(), ", ".join(sorted(voters - self._logins.keys()))
         newest, local_version = newest_of(*self._split_versions()), state_copy.read_version(self.folder)

@@ -35,11 +35,7 @@ def version_in(text: str) -> Version:
 
 
 def deployment_of(versions: Mapping[str, Version]) -> str:
-    """Return the ID of the deployment to which the nodes belong; empty if no node has a state.
-
-    Raises:
-        DeploymentError: the nodes belong to several deployments.
-    """
+    """Return the nodes' deployment ID, empty if none has a state; raise ``DeploymentError`` if they have several."""
     having = {node: version.deployment for node, version in versions.items() if version.serial}
     if len({*having.values()}) > 1:
         hint = "specify servers of a single deployment"

@@ -161,6 +161,5 @@ def with_factors(topology: Topology, factors: Mapping[str, float]) -> Topology:
 
 
 def _write(folder: Path, record: ResetFactors) -> None:
-    """Write the record of the watchdogs' measurements and factors, creating the state folder if needed."""
     folder.mkdir(parents=True, exist_ok=True, mode=0o700)
     RECORD.write(folder, record)

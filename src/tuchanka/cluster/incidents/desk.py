@@ -138,7 +138,6 @@ class Desk:
     """
 
     def __init__(self, deployment: str, cluster: Cluster, node: str, record: DeskRecord) -> None:
-        """Resume this ``node``'s tracking of the cluster's incidents from the ``record`` that survives restarts."""
         self.deployment, self.cluster, self.node = deployment, cluster, node
         self.incidents, self.settled = {**record.incidents}, {**record.settled}
         self.stopped, self.served = {*record.stopped}, {*record.served}

@@ -134,6 +134,5 @@ def _lines(title: str, query: str, legend: str, unit: str) -> dict[str, Any]:
 
 
 def _panel(kind: str, title: str, query: str, legend: str) -> dict[str, Any]:
-    """Return a Grafana panel of the type ``kind`` with one Prometheus query."""
     target = {"refId": "A", "expr": query, "legendFormat": legend, "datasource": SOURCE}
     return {"type": kind, "title": title, "datasource": SOURCE, "targets": [target]}

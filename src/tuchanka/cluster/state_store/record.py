@@ -108,12 +108,10 @@ class Record(Generic[T]):
 
     @property
     def _file(self) -> TextRecord:
-        """This JSON record's file, as plain text."""
         return TextRecord(self.name, self.mode, is_raw=self.is_raw)
 
     @property
     def _adapter(self) -> TypeAdapter[T]:
-        """The cached pydantic validator for this record's type."""
         return _build_adapter(cast("Hashable", self.shape))
 
     def read(self, folder: Path) -> T | None:
