@@ -12,6 +12,7 @@ from tuchanka.cluster.alarm_rules import ALARMS
 from tuchanka.cluster.alarms import Judged
 from tuchanka.cluster.incidents.desk import Clock
 from tuchanka.cluster.incidents.news import CopyNews
+from tuchanka.node.events.log import LATEST_EVENTS, NodeEvent
 from tuchanka.node.rejoin.report import RejoinReport, format_report
 from tuchanka.topology.body_template import MEMBERS
 
@@ -331,3 +332,17 @@ def test_a_node_waits_for_newer_data_only_while_no_primary_answers(copy: CopyNew
     pair.rejoins[B] = format_report(RejoinReport(f"waiting for {A}", state="awaiting-peers"))
     pair.play(40, copy, DOWN)
     assert f"- {B}: {words}" in pair.got["chat"][0]["text"]
+
+
+def test_an_incident_that_never_ends_keeps_a_bounded_number_of_events():
+    pair, counts = Pair(), []
+    for number in range(1, 6 * LATEST_EVENTS + 1):
+        pair.now += 1
+        pair.events[B].append(NodeEvent(pair.now, B, "crash", B, "krogan2", f"crash {number}", number))
+        if number % LATEST_EVENTS == 0:
+            del pair.events[B][:-LATEST_EVENTS]  # as ``read_latest`` does
+            pair.play(5, ALONE, DOWN)
+            story = pair.monitors[A].desk.situation.story
+            counts.append(len(story))
+    assert max(counts) == counts[1] <= 2 * LATEST_EVENTS
+    assert (story[0].text, story[-1].text) == ("crash 1", f"crash {6 * LATEST_EVENTS}")
