@@ -6,6 +6,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import cast
 
@@ -45,6 +46,40 @@ class _Output(asyncio.SubprocessProtocol):
         return bytes(self.written[1]), bytes(self.written[2])
 
 
+@dataclass(frozen=True, slots=True)
+class _Call:
+    """One run of a program since the monotonic time ``began``. Each of its endings is logged."""
+
+    argv: Sequence[str]
+    where: str
+    hint: str
+    began: float
+
+    @property
+    def name(self) -> str:
+        """The program's name, not that of one which only starts it."""
+        words = self.argv[self.argv.index("--") + 1 :] if self.argv[0] in ("setpriv", "nsenter") else self.argv
+        return Path(words[0]).name
+
+    def fail_to_start(self, error: OSError) -> HostError:
+        why = f"can't be run: {error.strerror or error}"
+        what = f"{self.name} was not found" if isinstance(error, FileNotFoundError) else f"{self.name} {why}"
+        log(HERE, self.argv, self.began, what)
+        return HostError(what, where=self.where, hint=self.hint)
+
+    def time_out(self, seconds: float, *output: bytes) -> DeadlineExceeded:
+        log(HERE, self.argv, self.began, f"killed after {seconds:g} s", *output)
+        return DeadlineExceeded(f"{self.name} did not finish within {seconds:g} s", where=self.where, hint=self.hint)
+
+    def finish(self, status: int, *output: bytes, check: bool) -> Completed:
+        log(HERE, self.argv, self.began, status, *output)
+        done = Completed(status, *(stream.decode(errors="replace") for stream in output))
+        if check and status:
+            reason = (done.stderr or done.stdout).strip() or f"exit status {status}, no output"
+            raise HostError(f"{self.name} failed: {reason}", where=self.where, hint=self.hint)
+        return done
+
+
 async def run(
     argv: Sequence[str],
     *,
@@ -61,11 +96,11 @@ async def run(
         HostError: there is no such program, or it failed and ``check`` is true.
         DeadlineExceeded: it had not ended after so many seconds; it has been killed.
     """
-    began = time.monotonic()
+    call = _Call(argv, where, hint, time.monotonic())
     try:
         process, output = await asyncio.get_running_loop().subprocess_exec(_Output, *argv, env=_environment(env))
     except OSError as error:
-        raise _start_error(argv, began, error, where, hint) from error
+        raise call.fail_to_start(error) from error
     pipe = cast("asyncio.WriteTransport", process.get_pipe_transport(0))
     try:
         pipe.write(stdin)
@@ -73,16 +108,16 @@ async def run(
         async with asyncio.timeout(seconds):
             await output.end.wait()
     except TimeoutError as error:
-        raise _deadline_error(argv, began, seconds, output.streams, where, hint) from error
+        raise call.time_out(seconds, *output.streams) from error
     except asyncio.CancelledError:
-        log(HERE, argv, began, "interrupted", *output.streams)
+        log(HERE, argv, call.began, "interrupted", *output.streams)
         raise
     finally:
         if pipe.get_write_buffer_size():
             pipe.abort()
         process.close()  # kills it, and waits for no child of its own that has the pipes
         await output.end.wait()
-    return _outcome(argv, began, process.get_returncode() or 0, output.streams, check=check, where=where, hint=hint)
+    return call.finish(process.get_returncode() or 0, *output.streams, check=check)
 
 
 def run_now(
@@ -96,19 +131,16 @@ def run_now(
     hint: str = DOCTOR,
 ) -> Completed:
     """Run a local program like ``run``, but blocking; with ``check``, a failure raises ``HostError``."""
-    began = time.monotonic()
+    call = _Call(argv, where, hint, time.monotonic())
     try:
         done = subprocess.run(
             argv, input=stdin, capture_output=True, env=_environment(env), timeout=seconds, check=False
         )
     except OSError as error:
-        raise _start_error(argv, began, error, where, hint) from error
+        raise call.fail_to_start(error) from error
     except subprocess.TimeoutExpired as error:
-        raise _deadline_error(
-            argv, began, seconds, (error.stdout or b"", error.stderr or b""), where, hint
-        ) from error
-    output = done.stdout, done.stderr
-    return _outcome(argv, began, done.returncode, output, check=check, where=where, hint=hint)
+        raise call.time_out(seconds, error.stdout or b"", error.stderr or b"") from error
+    return call.finish(done.returncode, done.stdout, done.stderr, check=check)
 
 
 async def start_daemon(module: str, argument: Path, *, enter: Sequence[str], log: Path) -> None:
@@ -127,44 +159,3 @@ async def start_daemon(module: str, argument: Path, *, enter: Sequence[str], log
         )
     async with asyncio.timeout(FORK_S):
         await starter.wait()
-
-
-def _name(argv: Sequence[str]) -> str:
-    """Return the program's name, not that of one which only starts it."""
-    words = argv[argv.index("--") + 1 :] if argv[0] in ("setpriv", "nsenter") else argv
-    return Path(words[0]).name
-
-
-def _start_error(argv: Sequence[str], began: float, error: OSError, where: str, hint: str) -> HostError:
-    """Log that a local program could not be started, and return the error to raise; ``began`` is monotonic."""
-    why = f"can't be run: {error.strerror or error}"
-    what = f"{_name(argv)} was not found" if isinstance(error, FileNotFoundError) else f"{_name(argv)} {why}"
-    log(HERE, argv, began, what)
-    return HostError(what, where=where, hint=hint)
-
-
-def _deadline_error(
-    argv: Sequence[str], began: float, seconds: float, output: tuple[bytes, bytes], where: str, hint: str
-) -> DeadlineExceeded:
-    """Log that a local program was killed after ``seconds``, with its ``output``, and return the error to raise."""
-    log(HERE, argv, began, f"killed after {seconds:g} s", *output)
-    return DeadlineExceeded(f"{_name(argv)} did not finish within {seconds:g} s", where=where, hint=hint)
-
-
-def _outcome(
-    argv: Sequence[str],
-    began: float,
-    status: int,
-    output: tuple[bytes, bytes],
-    *,
-    check: bool,
-    where: str,
-    hint: str,
-) -> Completed:
-    """Log an ended program and return its result; with ``check``, a nonzero status raises ``HostError``."""
-    log(HERE, argv, began, status, *output)
-    done = Completed(status, *(stream.decode(errors="replace") for stream in output))
-    if check and status:
-        reason = (done.stderr or done.stdout).strip() or f"exit status {status}, no output"
-        raise HostError(f"{_name(argv)} failed: {reason}", where=where, hint=hint)
-    return done
