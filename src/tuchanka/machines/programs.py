@@ -18,6 +18,8 @@ from tuchanka.machines.logbook import log
 HERE = "this host"
 FORK_S = 30.0
 DOCTOR = "see 'tuchanka doctor'"
+WITH_PARENT = ("setpriv", "--pdeathsig", "KILL", "--")
+"""Put before a command, kills it when its parent ends."""
 # A program that ends just as it is killed is reaped twice by asyncio, which warns of an unused status.
 logging.getLogger("asyncio").addFilter(lambda record: "will report returncode 255" not in str(record.msg))
 

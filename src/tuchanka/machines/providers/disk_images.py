@@ -183,7 +183,7 @@ async def _make_disk(file: Path, content: Path, size: int) -> None:
         *("-q", "-F", "-m", "0", "-J", f"size={JOURNAL_MIB}"),
         *("-E", "assume_storage_prezeroed=1,root_owner=0:0", "-d", str(content)),
     )
-    command = ["setpriv", "--pdeathsig", "KILL", "--", "mkfs.ext4", *options, str(half), f"{size // 1024}k"]
+    command = [*programs.WITH_PARENT, "mkfs.ext4", *options, str(half), f"{size // 1024}k"]
     path = f"{os.environ['PATH']}:/usr/sbin:/sbin"
     try:
         await programs.run(command, seconds=MKFS_S, env={"PATH": path}, where=str(file))

@@ -114,7 +114,7 @@ async def _build(recipe: Recipe, folder: Path, note: Callable[[str], None]) -> N
     # Mounts and processes of their own: if this process is killed, nothing of the build stays behind.
     isolate = ["unshare", "--mount", "--pid", "--fork", "--kill-child=KILL", "--propagation=slave", "--"]
     process = await asyncio.create_subprocess_exec(
-        *("setpriv", "--pdeathsig", "KILL", "--", *isolate, *mmdebstrap_command(recipe, str(half / "root"))),
+        *(*programs.WITH_PARENT, *isolate, *mmdebstrap_command(recipe, str(half / "root"))),
         stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,
@@ -391,7 +391,7 @@ def _share(done: int, all_of_it: int) -> str:
 async def _tar(progress: Callable[[int], None], *arguments: str) -> str:
     """Run tar; return what it complained about, empty where it worked. ``progress`` is told the records so far."""
     process = await asyncio.create_subprocess_exec(
-        *("setpriv", "--pdeathsig", "KILL", "--", "tar"),
+        *(*programs.WITH_PARENT, "tar"),
         *(f"--checkpoint={RECORDS}", "--checkpoint-action=echo=%u", *arguments),
         stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.DEVNULL,

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from tuchanka.base.errors import HostError
 from tuchanka.base.waiting import together
+from tuchanka.machines import programs
 from tuchanka.machines.base import Bmc, Latency, Missing, Network, Traffic
 from tuchanka.machines.providers import bridge, cgroups, host, images
 from tuchanka.machines.providers.bmc import control as bmcs
@@ -109,7 +110,7 @@ class LabProvider:
     def inside(self, argv: Sequence[str]) -> list[str]:
         """Return the command that runs ``argv`` in the lab's network namespace and dies with its parent."""
         enter = ["nsenter", f"--net={self.paths.namespace_file}", "--"]
-        return ["setpriv", "--pdeathsig", "KILL", "--", *enter, *argv]
+        return [*programs.WITH_PARENT, *enter, *argv]
 
 
 def traces(folder: Path) -> tuple[str, ...]:

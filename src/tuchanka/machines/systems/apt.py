@@ -23,7 +23,6 @@ from tuchanka.machines.systems.lacking import FETCH_S, FLUSH, INSTALL_S, ask_lac
 from tuchanka.machines.systems.system import Change
 from tuchanka.machines.unattended import run_to_its_end
 
-DIES_WITH_US = ("setpriv", "--pdeathsig", "KILL", "--")
 STATE = ("etc/apt", "var/lib/dpkg/status", "var/lib/apt/extended_states")
 GIVEN = ("var/lib/apt/lists", "var/cache/apt/archives")
 CARRIED = "/run/tuchanka-apt.tar"
@@ -119,7 +118,9 @@ class AptState:
             f"check that this host can reach a Debian mirror, and that 'apt-get check' succeeds on {self.root.name}"
         )
         config = {"APT_CONFIG": f"{self.root}/apt.conf"}
-        done = await programs.run([*DIES_WITH_US, *words], seconds=FETCH_S, env=config, check=False, hint=hint)
+        done = await programs.run(
+            [*programs.WITH_PARENT, *words], seconds=FETCH_S, env=config, check=False, hint=hint
+        )
         if done.status:
             # apt's last line says that something has failed, its first error what.
             lines = (done.stderr or done.stdout).strip().splitlines() or [f"status {done.status}"]

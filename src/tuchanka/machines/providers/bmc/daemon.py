@@ -130,7 +130,7 @@ class VirtualBmc:
         port = interface(bmc_of(self.name))
         await _ip("link", "delete", port)  # the kernel takes a dead namespace's away only a moment later
         self.process = await asyncio.create_subprocess_exec(
-            *("setpriv", "--pdeathsig", "KILL", "--", "unshare", "--net", "--"),
+            *(*programs.WITH_PARENT, "unshare", "--net", "--"),
             *("sh", "-c", IN_NAMESPACE, "bmc", self.address, *self.files()),
             stdin=asyncio.subprocess.DEVNULL,
         )

@@ -110,7 +110,7 @@ def virsh_command(socket: Path, *words: str) -> list[str]:
 
 async def virsh(socket: Path, *words: str, seconds: float = ANSWER_S) -> str:
     """Run virsh on the libvirt at ``socket``, and return its output; raise if it fails or exceeds ``seconds``."""
-    command = ["setpriv", "--pdeathsig", "KILL", "--", *virsh_command(socket, *words)]
+    command = [*programs.WITH_PARENT, *virsh_command(socket, *words)]
     done = await programs.run(command, seconds=seconds, check=False)
     if done.status:
         reason = " ".join(line.removeprefix("error: ") for line in done.stderr.splitlines() if line)
@@ -169,7 +169,6 @@ def _meaning(event: str, details: str) -> list[LogEntry]:
 
 # The first one on a host looks at every QEMU there is.
 START_S = 30.0
-WITH_PARENT = ("setpriv", "--pdeathsig", "KILL", "--")
 
 
 def furnish(paths: LibvirtPaths) -> None:
@@ -200,7 +199,7 @@ async def keep_daemons(lab: LabPaths, paths: LibvirtPaths) -> None:
     paths.socket.unlink(missing_ok=True)
     daemons = [
         await asyncio.create_subprocess_exec(
-            *(*WITH_PARENT, name, "--pid-file", str(paths.folder / f"{name}.pid")),
+            *(*programs.WITH_PARENT, name, "--pid-file", str(paths.folder / f"{name}.pid")),
             stdin=asyncio.subprocess.DEVNULL,
             # The host's systemd would take the machines out of the lab's control group.
             env=make_environment(DBUS_SYSTEM_BUS_ADDRESS="disabled:"),
@@ -219,7 +218,7 @@ async def listen(lab: LabPaths, paths: LibvirtPaths) -> None:
     # It would keep back what it says until there is more of it.
     unbuffered = ("stdbuf", "--output=L")
     process = await asyncio.create_subprocess_exec(
-        *WITH_PARENT,
+        *programs.WITH_PARENT,
         *unbuffered,
         *virsh_command(paths.socket, "event", "--all", "--loop"),
         env=make_environment(),

@@ -18,7 +18,7 @@ from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.base.waiting import wait_until
 from tuchanka.machines import logbook
 from tuchanka.machines.base import PowerState, WatchdogState
-from tuchanka.machines.programs import start_daemon
+from tuchanka.machines.programs import WITH_PARENT, start_daemon
 from tuchanka.machines.providers import cgroups, layers
 from tuchanka.machines.providers.bridge import BRIDGE, CLIENT_BRIDGE, interface
 from tuchanka.machines.providers.machine import SHUTDOWN_S, Executor, LabMachine, make_off_error, not_ended
@@ -175,7 +175,7 @@ class NspawnMachine(LabMachine, Executor):
         cgroups.make(group)
         become = [f"--reuid={user}", f"--regid={user}", "--init-groups"] if user else []
         return [
-            *("setpriv", "--pdeathsig", "KILL", "--"),
+            *WITH_PARENT,
             *cgroups.entering(group, []),
             *("nsenter", "--target", str(leader), "--all", "--"),
             *("setpriv", "--pdeathsig", "KILL", *become, "--", *argv),

@@ -25,6 +25,7 @@ from typing import Any
 from tuchanka.base.errors import DeadlineExceeded, HostError
 from tuchanka.base.waiting import truth, wait_until
 from tuchanka.machines.base import SECOND_CARD
+from tuchanka.machines.programs import WITH_PARENT
 from tuchanka.machines.providers import linux, powerlog
 from tuchanka.machines.providers.bridge import CLIENT_BRIDGE, PORT, SECOND_PORT, interface, port_name
 from tuchanka.machines.providers.nspawn import disks
@@ -473,7 +474,7 @@ class Supervisor:
 def nspawn_command(spec: SupervisorSpec, watchdog: Path | None) -> list[str]:
     """Return the nspawn command; the machine sees neither the host's watchdog nor a writable sysrq-trigger."""
     return [
-        *("setpriv", "--pdeathsig", "KILL", "--", *spec.enter),
+        *(*WITH_PARENT, *spec.enter),
         "systemd-nspawn",
         "--quiet",
         "--boot",

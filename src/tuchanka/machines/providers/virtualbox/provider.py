@@ -9,6 +9,7 @@ from ipaddress import IPv4Network, ip_network
 from pathlib import Path
 
 from tuchanka.base.errors import HostError, MachineError, Problem
+from tuchanka.machines import programs
 from tuchanka.machines.base import Bmc, Cut, Latency, Missing, SlowSystemDisk, Stall, Traffic, WatchdogFailure
 from tuchanka.machines.providers import disk_images, registry
 from tuchanka.machines.providers.guest import NO_SLOWING
@@ -237,7 +238,7 @@ class VirtualBoxProvider(LabProvider):
 
     def inside(self, argv: Sequence[str]) -> list[str]:
         """Return ``argv`` wrapped to die with its parent; the host reaches the VMs without a namespace."""
-        return ["setpriv", "--pdeathsig", "KILL", "--", *argv]
+        return [*programs.WITH_PARENT, *argv]
 
 
 def created(answer: str) -> str:
