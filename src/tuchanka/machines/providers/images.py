@@ -113,24 +113,25 @@ async def _build(recipe: Recipe, folder: Path, note: Callable[[str], None]) -> N
     log = folder.with_name(f"{folder.name}.log")
     # Mounts and processes of their own: if this process is killed, nothing of the build stays behind.
     isolate = ["unshare", "--mount", "--pid", "--fork", "--kill-child=KILL", "--propagation=slave", "--"]
-    process = await asyncio.create_subprocess_exec(
-        *(*programs.WITH_PARENT, *isolate, *mmdebstrap_command(recipe, str(half / "root"))),
-        stdin=asyncio.subprocess.DEVNULL,
-        stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.STDOUT,
-        # A kernel's package would make an initrd, which isn't needed: see ``disk_images``.
-        env=make_environment(LC_ALL="C.UTF-8", INITRD="No"),
-    )
+    # A kernel's package would make an initrd, which isn't needed: see ``disk_images``.
+    env, last = make_environment(LC_ALL="C.UTF-8", INITRD="No"), ""
+
+    def read_line(line: str) -> None:
+        """Copy the line to the log, pass on a heading, and remember the last error, or else the last line."""
+        nonlocal last
+        file.write(line + "\n")
+        if line.startswith("I: "):
+            note(line[3:])
+        if line.startswith("E:") or not last.startswith("E:"):
+            last = line
+
     try:
-        async with asyncio.timeout(BUILD_S):
-            last = await _follow(process, log, note)
-            status = await process.wait()
+        with log.open("w", buffering=1) as file:  # a process that waits for this one reads it
+            status = await _follow(
+                [*isolate, *mmdebstrap_command(recipe, str(half / "root"))], env, read_line, BUILD_S
+            )
     except TimeoutError as error:
         raise ImageError(f"the build did not finish within {BUILD_S:g} s", where=str(log)) from error
-    finally:
-        if process.returncode is None:
-            process.kill()
-            await process.wait()
     if status != 0:
         raise ImageError(
             f"mmdebstrap ended with status {status}: {last}",
@@ -142,19 +143,25 @@ async def _build(recipe: Recipe, folder: Path, note: Callable[[str], None]) -> N
     half.rename(folder)
 
 
-async def _follow(process: asyncio.subprocess.Process, log: Path, note: Callable[[str], None]) -> str:
-    """Copy the build's output to the log, pass on its headings, and return the last error (or line)."""
-    last = ""
-    with log.open("w", buffering=1) as file:  # a process that waits for this one reads it
-        assert process.stdout is not None  # noqa: S101 - it was asked for as a pipe
-        async for raw in process.stdout:
-            line = raw.decode(errors="replace").strip()
-            file.write(line + "\n")
-            if line.startswith("I: "):
-                note(line[3:])
-            if line.startswith("E:") or not last.startswith("E:"):
-                last = line
-    return last
+async def _follow(argv: Sequence[str], env: dict[str, str], read_line: Callable[[str], None], seconds: float) -> int:
+    """Run a program, pass on each line of its output, and return its status; ``TimeoutError`` after ``seconds``."""
+    process = await asyncio.create_subprocess_exec(
+        *(*programs.WITH_PARENT, *argv),
+        stdin=asyncio.subprocess.DEVNULL,
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.STDOUT,
+        env=env,
+    )
+    try:
+        async with asyncio.timeout(seconds):
+            assert process.stdout is not None  # noqa: S101 - it was asked for as a pipe
+            async for raw in process.stdout:
+                read_line(raw.decode(errors="replace").strip())
+            return await process.wait()
+    finally:
+        if process.returncode is None:
+            process.kill()
+            await process.wait()
 
 
 def _heading(log: Path) -> str:
@@ -303,7 +310,9 @@ async def load(recipes: Sequence[Recipe], file: Path, note: Note, cache: Path = 
                 note("checking what was unpacked")
                 for name in lacking:
                     if said or not await asyncio.to_thread(_whole, half / name):
-                        raise _broken(file, said or f"{name} has changed since it was saved")
+                        why = said or f"{name} has changed since it was saved"
+                        hint = "copy the file again; nothing was loaded"
+                        raise InputError(f"is broken: {why}", where=str(file), hint=hint, code="image-damaged")
                 for name in lacking:
                     with await locked(cache / f"{name}.lock", "the end of another process's build of the image"):
                         if not (cache / name / "manifest.json").exists():
@@ -320,12 +329,6 @@ def _whole(folder: Path) -> bool:
     except ImageError:
         return False
     return True
-
-
-def _broken(file: Path, why: str) -> InputError:
-    return InputError(
-        f"is broken: {why}", where=str(file), hint="copy the file again; nothing was loaded", code="image-damaged"
-    )
 
 
 def _foreign(file: Path) -> InputError:
@@ -390,29 +393,19 @@ def _share(done: int, all_of_it: int) -> str:
 
 async def _tar(progress: Callable[[int], None], *arguments: str) -> str:
     """Run tar; return what it complained about, empty where it worked. ``progress`` is told the records so far."""
-    process = await asyncio.create_subprocess_exec(
-        *(*programs.WITH_PARENT, "tar"),
-        *(f"--checkpoint={RECORDS}", "--checkpoint-action=echo=%u", *arguments),
-        stdin=asyncio.subprocess.DEVNULL,
-        stdout=asyncio.subprocess.DEVNULL,
-        stderr=asyncio.subprocess.PIPE,
-        env=make_environment(LC_ALL="C"),
-    )
-    said = ""
+    command = ["tar", f"--checkpoint={RECORDS}", "--checkpoint-action=echo=%u", *arguments]
+    complaints: list[str] = []
+
+    def read_line(line: str) -> None:
+        line = line.removeprefix("tar: ")
+        if line.isdigit():
+            progress(int(line))
+        elif line:
+            complaints.append(line)
+
     try:
-        async with asyncio.timeout(TAR_S):
-            assert process.stderr is not None  # noqa: S101 - it was asked for as a pipe
-            async for raw in process.stderr:
-                line = raw.decode(errors="replace").strip().removeprefix("tar: ")
-                if line.isdigit():
-                    progress(int(line))
-                else:
-                    said = said or line
-            return (said or f"tar ended with status {process.returncode}") if await process.wait() else ""
+        status = await _follow(command, make_environment(LC_ALL="C"), read_line, TAR_S)
     except TimeoutError as error:
         what = f"tar did not finish packing or unpacking the machine image within {TAR_S:g} s"
         raise HostError(what, hint="check the disk's speed") from error
-    finally:
-        if process.returncode is None:
-            process.kill()
-            await process.wait()
+    return next(iter(complaints), f"tar ended with status {status}") if status else ""
