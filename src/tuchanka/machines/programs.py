@@ -6,6 +6,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import cast
@@ -161,3 +162,19 @@ async def start_daemon(module: str, argument: Path, *, enter: Sequence[str], log
         )
     async with asyncio.timeout(FORK_S):
         await starter.wait()
+
+
+async def ask_daemon(socket: Path, question: str, seconds: float) -> str | None:
+    """Send a line to a daemon's socket, and return its answer; ``None`` if no daemon listens, or it ends meanwhile.
+
+    Raises:
+        TimeoutError: it has not answered after so many seconds.
+    """
+    try:
+        async with asyncio.timeout(seconds):
+            reader, writer = await asyncio.open_unix_connection(socket)
+            with closing(writer):
+                writer.write(f"{question}\n".encode())
+                return (await reader.readline()).decode().strip()
+    except FileNotFoundError, ConnectionError:
+        return None

@@ -1,6 +1,5 @@
 """Starts a lab's BMC daemon and speaks to it: how a BMC is to behave, and what it says."""
 
-import asyncio
 import json
 import secrets
 from collections.abc import Collection, Sequence
@@ -12,7 +11,7 @@ from tuchanka.base.errors import MachineError
 from tuchanka.base.files import write_atomically
 from tuchanka.base.waiting import wait_until
 from tuchanka.machines.base import BmcBehaviour
-from tuchanka.machines.programs import start_daemon
+from tuchanka.machines.programs import ask_daemon, start_daemon
 from tuchanka.topology.types import Topology
 
 
@@ -130,20 +129,9 @@ async def start(spec: BmcSpec, enter: Sequence[str], log: Path) -> None:
 async def ask(run: Path, machine: str, words: str) -> str | None:
     """Ask the daemon something about a machine's BMC and return its answer; ``None``: there is no daemon."""
     try:
-        reader, writer = await asyncio.open_unix_connection(run / "socket")
-    except FileNotFoundError, ConnectionRefusedError:
-        return None
-    try:
-        writer.write(f"{machine} {words}\n".encode())
-        async with asyncio.timeout(ANSWER_S):
-            line = await reader.readline()
+        return await ask_daemon(run / "socket", f"{machine} {words}", ANSWER_S)
     except TimeoutError as error:
         raise MachineError(f"the BMC daemon did not answer {words!r} within {ANSWER_S:g} s", where=machine) from error
-    except ConnectionError:  # it has just been ended
-        return None
-    finally:
-        writer.close()
-    return line.decode().strip()
 
 
 async def behave(run: Path, machine: str, behaviour: BmcBehaviour, other: str) -> None:

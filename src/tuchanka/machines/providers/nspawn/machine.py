@@ -18,7 +18,7 @@ from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.base.waiting import wait_until
 from tuchanka.machines import logbook
 from tuchanka.machines.base import PowerState, WatchdogState
-from tuchanka.machines.programs import WITH_PARENT, start_daemon
+from tuchanka.machines.programs import WITH_PARENT, ask_daemon, start_daemon
 from tuchanka.machines.providers import cgroups, layers
 from tuchanka.machines.providers.bridge import BRIDGE, CLIENT_BRIDGE, interface
 from tuchanka.machines.providers.machine import SHUTDOWN_S, Executor, LabMachine, make_off_error, not_ended
@@ -35,24 +35,10 @@ START_S = 20.0
 async def ask_supervisor(paths: MachinePaths, verb: str, **arguments: object) -> dict[str, Any] | None:
     """Send one request to the supervisor; ``None`` if there is none, which means that the machine is off."""
     try:
-        async with asyncio.timeout(ANSWER_S):
-            reader, writer = await asyncio.open_unix_connection(paths.control)
-    except FileNotFoundError, ConnectionRefusedError:
-        return None
-    try:
-        writer.write(json.dumps({"verb": verb, **arguments}).encode() + b"\n")
-        async with asyncio.timeout(ANSWER_S):
-            answer = await reader.readline()
-    except ConnectionError:  # it ended while it was asked
-        return None
+        answer = await ask_daemon(paths.control, json.dumps({"verb": verb, **arguments}), ANSWER_S)
     except TimeoutError as error:
-        raise MachineError(
-            f"the supervisor did not answer {verb!r} within {ANSWER_S:g} s",
-            where=paths.disk.name,
-            hint=f"see {paths.log}",
-        ) from error
-    finally:
-        writer.close()
+        what = f"the supervisor did not answer {verb!r} within {ANSWER_S:g} s"
+        raise MachineError(what, where=paths.disk.name, hint=f"see {paths.log}") from error
     result: dict[str, Any] | None = json.loads(answer) if answer else None
     return result
 
