@@ -61,7 +61,7 @@ from tests.real.bed.variants import VARIANTS
 from tests.real.network import confine
 from tuchanka.base.errors import TuchankaError
 from tuchanka.base.files import File
-from tuchanka.machines.providers import bridge, cgroups, router
+from tuchanka.machines.providers import bridge, cgroups
 from tuchanka.machines.providers.bmc import control, daemon
 from tuchanka.machines.providers.nspawn import disks
 from tuchanka.machines.providers.nspawn.machine import NspawnMachine, end_processes
@@ -266,7 +266,7 @@ async def up(*wanted: str, others: bool = True) -> None:
     PATHS.run.mkdir(parents=True, exist_ok=True, mode=0o700)
     await bridge.make_network(PATHS.namespace, IPv4Network(f"{NET}.0/24"), IPv4Address(GATE))
     if ROUTED in wanted:
-        route = f"ip address replace {ROUTED_NET}.254/24 dev {bridge.BRIDGE}\n{router.FORWARD}"
+        route = f"ip address replace {ROUTED_NET}.254/24 dev {bridge.BRIDGE}\n{bridge.FORWARD}"
         subprocess.run(confine(PATHS.namespace_file, "sh", "-ec", route), check=True)
     if int(INOTIFY.read_text()) < 512:  # the kernel's 128 are soon used up: every systemd takes some
         INOTIFY.write_text("512")

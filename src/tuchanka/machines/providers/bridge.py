@@ -82,6 +82,25 @@ async def make_client_network(name: str, subnet: IPv4Network, host: IPv4Address)
     await _ip("-n", name, "addr", "replace", f"{host}/{subnet.prefixlen}", "dev", CLIENT_BRIDGE)
 
 
+FORWARD = """\
+cd /proc/sys/net/ipv4
+echo 1 > ip_forward
+for device in conf/*; do echo 0 > $device/send_redirects; echo 0 > $device/rp_filter; done
+"""
+
+
+async def start_router(topology: Topology, enter: Sequence[str]) -> None:
+    """Give the bridge an address in each site's subnet, and route between them; safe to repeat.
+
+    The command prefix ``enter`` joins the lab's namespace and cgroup.
+    """
+    addresses = "".join(
+        f"ip address replace {topology.network.find_gateway(subnet)}/{subnet.prefixlen} dev {BRIDGE}\n"
+        for subnet in topology.subnets
+    )
+    await programs.run([*enter, "sh", "-ec", addresses + FORWARD], seconds=ANSWER_S)
+
+
 async def remove_network(name: str) -> None:
     """Remove the namespace, and with it every device in it; safe to repeat."""
     file = namespace_file(name)

@@ -14,7 +14,6 @@ from tuchanka.machines.providers.bmc import control as bmcs
 from tuchanka.machines.providers.bmc.control import BmcSpec
 from tuchanka.machines.providers.distance import ShapedTraffic
 from tuchanka.machines.providers.paths import DATA, LabPaths
-from tuchanka.machines.providers.router import start_router
 from tuchanka.machines.recipe import Recipe
 from tuchanka.machines.systems.debian_image import added_packages, recipe, service_recipe
 from tuchanka.services import registry
@@ -71,7 +70,7 @@ class LabProvider:
         if subnet := self.topology.network.client_subnet:
             await bridge.make_client_network(self.paths.namespace, subnet, self.topology.network.find_gateway(subnet))
         if len(self.topology.subnets) > 1:
-            await start_router(self.topology, self._enter("router"))
+            await bridge.start_router(self.topology, self._enter("router"))
         if self.topology.network.has_distance:
             await self._set_sites_apart()
         await self.start_hypervisor()
