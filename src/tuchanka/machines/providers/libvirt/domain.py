@@ -64,7 +64,8 @@ def make_layer(machine: Path, boot: Boot, folder: Path) -> None:
     below = layers.frozen(machine)
     for name, image in ((ROOT, boot.root), (DATA, boot.data)):
         backing, kind = (below[-1] / name, "qcow2") if below else (image, "raw")
-        _make_disk(folder / name, backing, kind)
+        command = ["qemu-img", "create", "-q", "-f", "qcow2", "-b", str(backing), "-F", kind, str(folder / name)]
+        programs.run_now(command, seconds=MAKE_S, where=str(folder / name))
 
 
 def forget_links(machine: Path) -> None:
@@ -106,11 +107,6 @@ def onto(folder: Path, seen: Sequence[Mapping[str, Any]]) -> list[dict[str, obje
         for device, file in devices.items()
         if f"/{device}/" in block.get("qdev", "")
     ]
-
-
-def _make_disk(file: Path, backing: Path, kind: str) -> None:
-    command = ["qemu-img", "create", "-q", "-f", "qcow2", "-b", str(backing), "-F", kind, str(file)]
-    programs.run_now(command, seconds=MAKE_S, where=str(file))
 
 
 # A panic lasts until the watchdog, or a person, ends it. What protects users from each other costs an emulated
@@ -165,20 +161,12 @@ def render(domain: Domain) -> str:
     return fill(
         "tuchanka.machines.providers.libvirt",
         "domain.j2",
-        name=domain.name,
+        domain=domain,
         # Always the same, as of one computer: systemd makes the machine's ID of it.
         uuid=uuid.uuid5(uuid.NAMESPACE_URL, f"tuchanka:{domain.lab}/{domain.name}"),
-        memory=domain.memory,
-        kvm=domain.kvm,
-        kernel=_text(domain.boot.kernel),
-        initrd=_text(domain.boot.initrd),
         options=f"{OPTIONS} {PATIENCE}",
         emulated=EMULATED,
-        disks=[("vda", _text(domain.root)), ("vdb", _text(domain.data))],
-        seed=_text(domain.seed),
-        cards=domain.cards,
-        console=_text(domain.console),
-        watchdog_works=domain.watchdog_works,
+        text=_text,
     )
 
 
