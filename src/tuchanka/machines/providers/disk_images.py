@@ -162,10 +162,7 @@ async def make_disks(image: Path, data: str, limits: Limits) -> Boot:
 
 def _size(folder: Path) -> int:
     """Return how many bytes of disk everything in the folder takes."""
-    found = 0
-    for place, folders, files in os.walk(folder):
-        found += sum((Path(place) / name).lstat().st_blocks * 512 for name in (*folders, *files))
-    return found
+    return sum(path.lstat().st_blocks * 512 for path in folder.rglob("*"))
 
 
 def _remove_halves(file: Path) -> None:

@@ -258,12 +258,7 @@ async def save(recipes: Sequence[Recipe], file: Path, note: Note, cache: Path = 
 
 def _records(folder: Path) -> int:
     """Return how much tar makes of the folder."""
-    sizes = 0
-    for place, folders, files in os.walk(folder):
-        for name in (*folders, *files):
-            found = (Path(place) / name).lstat()
-            sizes += BLOCK + (found.st_size if Path(place, name).is_file() else 0)
-    return sizes // RECORD
+    return sum(BLOCK + (path.lstat().st_size if path.is_file() else 0) for path in folder.rglob("*")) // RECORD
 
 
 async def look_into(recipes: Sequence[Recipe], file: Path) -> tuple[str, About]:
