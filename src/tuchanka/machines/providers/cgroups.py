@@ -60,10 +60,13 @@ def make(group: str, root: Path = ROOT) -> None:
         if not folder.exists():
             folder.mkdir(parents=True, exist_ok=True)
     if is_v2(root):
-        parent = root
-        for part in Path(group).parts:
-            (parent / "cgroup.subtree_control").write_text("+memory +pids")
-            parent /= part
+        _hand_down("+memory +pids", group, root)
+
+
+def _hand_down(controllers: str, group: str, root: Path) -> None:
+    """Under v2, enable controllers in every group above this one, from the root down."""
+    for parent in reversed(Path(group).parents):
+        (root / parent / "cgroup.subtree_control").write_text(controllers)
 
 
 def limit(group: str, limits: Limits, root: Path = ROOT) -> None:
@@ -91,11 +94,8 @@ def slow_down(group: str, device: str, writes: int, root: Path = ROOT) -> None:
     """
     try:
         if is_v2(root):
-            parent = root
-            for part in Path(group).parts:
-                (parent / "cgroup.subtree_control").write_text("+io")
-                parent /= part
-            (parent / "io.max").write_text(f"{device} wiops={writes}")
+            _hand_down("+io", group, root)
+            (root / group / "io.max").write_text(f"{device} wiops={writes}")
         else:
             (root / "blkio" / group / V1_WRITES).write_text(f"{device} {writes}")
     except OSError as error:
@@ -126,10 +126,8 @@ def processes(group: str, root: Path = ROOT) -> set[int]:
     found: set[int] = set()
     for folder in folders(group, root):
         for below in _list_groups(folder):
-            try:
+            with contextlib.suppress(OSError):  # the group went while it was read
                 found |= {int(line) for line in (below / "cgroup.procs").read_text().split()}
-            except OSError:  # the group went while it was read
-                continue
     return found - {os.getpid(), 0}
 
 
@@ -139,10 +137,8 @@ async def kill(group: str, root: Path = ROOT) -> None:
     async def gone() -> bool:
         left = processes(group, root)
         for pid in left:
-            try:
+            with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
-            except ProcessLookupError:
-                continue
         return not left
 
     await wait_until(gone, deadline_s=10, interval_s=0.05, what=f"the end of all processes in {group}")
