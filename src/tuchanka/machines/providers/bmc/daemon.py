@@ -190,23 +190,12 @@ async def _ip(*arguments: str) -> None:
 
 
 class Daemon:
-    """All BMCs of the lab, and the socket."""
+    """All BMCs of the lab, and the requests to them."""
 
     def __init__(self, spec: BmcSpec, provider: Provider) -> None:
-        self.run_folder = Path(spec.run)
         machines = {name: provider.machine(name) for name in spec.addresses}
-        self.bmcs = {
-            name: VirtualBmc(name, address, self.run_folder, machines) for name, address in spec.addresses.items()
-        }
-
-    async def run(self) -> None:
-        """Serve until this process is ended."""
-        socket = self.run_folder / "socket"
-        socket.unlink(missing_ok=True)
-        await asyncio.start_unix_server(self.serve, socket)
-        async with asyncio.TaskGroup() as group:
-            for bmc in self.bmcs.values():
-                group.create_task(bmc.keep())
+        run = Path(spec.run)
+        self.bmcs = {name: VirtualBmc(name, address, run, machines) for name, address in spec.addresses.items()}
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Answer one line: ``MACHINE get|set WORD…`` of ipmi_sim, ``MACHINE behave STATE`` or ``MACHINE state``.
@@ -242,7 +231,12 @@ async def run(spec: BmcSpec, provider: Provider) -> None:
     if task:
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
     with contextlib.suppress(asyncio.CancelledError):
-        await Daemon(spec, provider).run()
+        daemon, socket = Daemon(spec, provider), Path(spec.run, "socket")
+        socket.unlink(missing_ok=True)
+        await asyncio.start_unix_server(daemon.serve, socket)
+        async with asyncio.TaskGroup() as group:
+            for bmc in daemon.bmcs.values():
+                group.create_task(bmc.keep())
 
 
 def main() -> None:
