@@ -40,16 +40,6 @@ def colons(digits: str) -> str:
     return ":".join(digits[at : at + 2] for at in range(0, len(digits), 2)).lower()
 
 
-def cards(address: IPv4Address) -> list[str]:
-    """Return the arguments of ``VBoxManage modifyvm`` that set the MAC addresses of both network cards."""
-    return [f"--mac-address{card}={mac(address, card)}" for card in (1, 2)]
-
-
-def door(port: int) -> str:
-    """Return the NAT rule that forwards this local port to the virtual machine's SSH port."""
-    return f"{DOOR},tcp,127.0.0.1,{port},{GUEST},22"
-
-
 def free_port() -> int:
     """Return a free port of this host."""
     with socket.socket() as probe:
@@ -123,7 +113,7 @@ async def make_template(
         await manage("unregistervm", name, "--delete")
     await manage(
         *("createvm", f"--name={name}", "--platform-architecture=x86", "--ostype=Debian_64"),
-        *(f"--groups={group_of(lab)}", f"--basefolder={lab.folder / 'machines'}", "--register"),
+        *(f"--groups={group_of(lab)}", f"--basefolder={machines}", "--register"),
     )
     await manage(
         *("modifyvm", name, "--firmware=efi", f"--memory={memory_bytes >> 20}", "--cpus=1", f"--vram={VIDEO_MB}"),
@@ -204,7 +194,7 @@ class VirtualBoxMachine(GuestMachine):
             return
         await self._remove()  # what a killed command has left half made
         await clone_template(self.lab, self.image, self.vm, self.seed_file)
-        await manage("modifyvm", self.vm, *cards(self.address))
+        await manage("modifyvm", self.vm, *(f"--mac-address{card}={mac(self.address, card)}" for card in (1, 2)))
         await manage("modifyvm", self.vm, "--uart1", "0x3F8", "4", "--uart-mode1", "file", str(self.paths.console))
         await manage("snapshot", self.vm, "take", NEW)
 
@@ -236,7 +226,7 @@ class VirtualBoxMachine(GuestMachine):
         if "Forwarding(0)" in await info(self.vm):
             await manage("modifyvm", self.vm, "--nat-pf2", "delete", DOOR)
         port = free_port()
-        await manage("modifyvm", self.vm, "--nat-pf2", door(port))
+        await manage("modifyvm", self.vm, "--nat-pf2", f"{DOOR},tcp,127.0.0.1,{port},{GUEST},22")
         self.write_ssh_config("127.0.0.1", port)
 
     async def power_off(self, reason: str = "power-off") -> float:

@@ -39,27 +39,21 @@ async def manage(*words: str, seconds: float = ASK_S) -> str:
         MachineError: it failed.
     """
     command = [PROGRAM, "-q", *words]
-    return _answer(
-        words, await programs.run(command, seconds=paced(seconds), env=environment(), check=False, hint=ABSENT)
-    )
+    done = await programs.run(command, seconds=paced(seconds), env=environment(), check=False, hint=ABSENT)
+    return _answer(words, done)
 
 
 def ask(*words: str) -> str:
     """Do the same for a question that is answered at once; everything else waits."""
     command = [PROGRAM, "-q", *words]
-    return _answer(
-        words, programs.run_now(command, seconds=paced(ASK_S), env=environment(), check=False, hint=ABSENT)
-    )
+    done = programs.run_now(command, seconds=paced(ASK_S), env=environment(), check=False, hint=ABSENT)
+    return _answer(words, done)
 
 
 def _answer(words: Sequence[str], done: Completed) -> str:
     if done.status:
-        raise MachineError(complaint(done.stdout + done.stderr), where=_in_short(words))
+        raise MachineError(complaint(done.stdout + done.stderr), where=f"{PROGRAM} {' '.join(words)}"[:80])
     return done.stdout + done.stderr
-
-
-def _in_short(words: Sequence[str]) -> str:
-    return f"{PROGRAM} {' '.join(words)}"[:80]
 
 
 async def info(machine: str) -> dict[str, str]:

@@ -37,6 +37,8 @@ from tuchanka.topology.types import Topology
 
 NO_NETWORK = "VirtualBox's network can't simulate packet loss or latency"
 NO_BMC = "VirtualBox labs have no BMCs"
+UNTESTED = "'virtualbox' is experimental: no test has booted a VirtualBox machine yet"
+EXPERIMENTAL = Problem("provider", UNTESTED, "see docs/test.md#virtual-machines", "warning")
 
 
 def missing() -> Missing:
@@ -49,12 +51,6 @@ def missing() -> Missing:
         Latency: NO_NETWORK,
         Bmc: NO_BMC,
     }
-
-
-def experimental(topology: Topology) -> Problem:
-    """Return the warning, for any topology, that the VirtualBox provider is experimental."""
-    what = "'virtualbox' is experimental: no test has booted a VirtualBox machine yet"
-    return Problem("provider", what, "see docs/test.md#virtual-machines", "warning")
 
 
 # --- A network that is left alone
@@ -144,18 +140,15 @@ def of_driver(*, there: bool) -> HostCheck:
 def of_kvm(version: tuple[int, ...], *, loaded: bool, at_load: str) -> HostCheck:
     """Check that KVM's ``enable_virt_at_load`` suits this VirtualBox; an empty ``at_load`` (old kernel) passes."""
     wanted = "Y" if version >= WITH_KVM else "N"
-    ok = not loaded or at_load in {"", wanted}
-    if ok:
-        return HostCheck("KVM beside VirtualBox", ok=True, found="not in the way", needed_for="the virtual machines")
-    if wanted == "N":
+    if not loaded or at_load in {"", wanted}:
+        verdict, remedy = "not in the way", ""
+    elif wanted == "N":
         verdict = "KVM has claimed the processor's virtualization extensions"
         remedy = f"echo options kvm enable_virt_at_load=0 | sudo tee {OPTION}; then restart this host"
     else:
         verdict = "KVM is configured to leave the virtualization extensions off, but this VirtualBox needs them on"
         remedy = "remove 'enable_virt_at_load=0' from /etc/modprobe.d and the kernel's command line; then restart"
-    return HostCheck(
-        "KVM beside VirtualBox", ok=False, found=verdict, needed_for="the virtual machines", remedy=remedy
-    )
+    return HostCheck("KVM beside VirtualBox", not remedy, verdict, "the virtual machines", remedy)
 
 
 def of_networks(allowed: str, wanted: IPv4Network) -> HostCheck:
@@ -282,7 +275,7 @@ KIND = Kind(
     make=VirtualBoxProvider,
     missing=missing,
     checks=host_checks,
-    findings=lambda topology: (*registry.image_findings(topology), experimental(topology)),
+    findings=lambda topology: (*registry.image_findings(topology), EXPERIMENTAL),
     traces=traces,
     destroy=destroy,
     card=lambda machine: f"MACAddress={colons(mac(machine.address, 1))}",
