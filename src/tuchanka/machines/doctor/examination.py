@@ -121,14 +121,9 @@ def of_program(requirement: Requirement, found: str | None, *, debian_like: bool
 
 def of_user(user_id: int) -> HostCheck:
     """Whether the effective user may make machines."""
-    root = user_id == 0
-    return HostCheck(
-        name="root",
-        ok=root,
-        found="root" if root else f"user ID {user_id}; checks that need root were skipped",
-        needed_for="creating machines and networks",
-        remedy="" if root else "run it through sudo",
-    )
+    ok = user_id == 0
+    found = "root" if ok else f"user ID {user_id}; checks that need root were skipped"
+    return HostCheck("root", ok, found, "creating machines and networks", "" if ok else "run it through sudo")
 
 
 def of_system(system: str, release: str) -> HostCheck:

@@ -110,9 +110,8 @@ def of_cgroups(mountinfo: str, unified_controllers: str) -> HostCheck:
             found = f"{version} without {', '.join(lacking)}"
             return HostCheck("cgroups", ok=False, found=found, needed_for=needed_for, remedy=remedy)
     remedy = "mount -t cgroup2 none /sys/fs/cgroup"
-    return HostCheck(
-        "cgroups", ok=False, found="no memory and pids controllers", needed_for=needed_for, remedy=remedy
-    )
+    found = "no memory and pids controllers"
+    return HostCheck("cgroups", ok=False, found=found, needed_for=needed_for, remedy=remedy)
 
 
 def of_inotify(text: str) -> HostCheck:

@@ -51,16 +51,15 @@ class Kind:
 
 def image_findings(topology: Topology) -> tuple[Problem, ...]:
     """Return a problem for each PostgreSQL version that a lab's image lacks, and each too long machine name."""
-    return tuple(Problem(key, what, hint) for key, what, hint in (*_versions(topology), *_names(topology)))
+    return (*_versions(topology), *_names(topology))
 
 
-def _versions(topology: Topology) -> Iterator[tuple[str, str, str]]:
-    """Yield the topology key, problem and hint for each PostgreSQL version that the image can't have."""
+def _versions(topology: Topology) -> Iterator[Problem]:
     for version in topology.versions:
         if version not in POSTGRESQL:
             what = f"PostgreSQL {version} is not available for the machines' image"
             for key in _keys(topology, version):
-                yield key, what, f"use {' or '.join(map(str, POSTGRESQL))}"
+                yield Problem(key, what, f"use {' or '.join(map(str, POSTGRESQL))}")
 
 
 def _keys(topology: Topology, version: int) -> Iterator[str]:
@@ -76,19 +75,16 @@ def _keys(topology: Topology, version: int) -> Iterator[str]:
             yield from (f"clusters.{cluster.name}.instances.{instance.name}.postgresql" for instance in users)
 
 
-def _names(topology: Topology) -> Iterator[tuple[str, str, str]]:
-    """Yield the topology key, problem and hint for each machine whose name is too long for a socket path."""
-    keys = {node.name: f"clusters.{c.name}.nodes.{node.name}" for c in topology.clusters for node in c.nodes}
-    keys |= {machine.name: f"services.{machine.name}" for machine in topology.services}
-    keys |= {
-        replica.name: f"clusters.{c.name}.replicas.{replica.name}"
-        for c in topology.clusters
-        for replica in c.replicas
-    }
+def _names(topology: Topology) -> Iterator[Problem]:
+    keys = {machine.name: f"services.{machine.name}" for machine in topology.services}
+    for cluster in topology.clusters:
+        keys |= {node.name: f"clusters.{cluster.name}.nodes.{node.name}" for node in cluster.nodes}
+        keys |= {replica.name: f"clusters.{cluster.name}.replicas.{replica.name}" for replica in cluster.replicas}
     for machine in topology.machines:
         if len(machine.name) > NAME_LONGEST:
             what = "the machine's socket paths would exceed Linux's length limit"
-            yield keys.get(machine.name, "witness.name"), what, f"use a name of at most {NAME_LONGEST} characters"
+            hint = f"use a name of at most {NAME_LONGEST} characters"
+            yield Problem(keys.get(machine.name, "witness.name"), what, hint)
 
 
 NAMES = ("nspawn", "libvirt", "virtualbox")

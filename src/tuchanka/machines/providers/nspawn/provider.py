@@ -29,16 +29,14 @@ def missing() -> Missing:
 
 def host_checks(state: Path) -> tuple[HostCheck, ...]:
     """Check the kernel's features, with trial mounts in the directory ``state``; only root gets all checks."""
-    root_checks = (
-        (
+    root_checks: list[HostCheck] = []
+    if os.geteuid() == 0:
+        root_checks = [
             of_kernel("namespaces", host.try_namespaces(), "the machines"),
             of_kernel("bridge and veth", host.try_links(), "the lab's networks", "-a bridge veth"),
             of_kernel("overlayfs", host.try_overlay(state), "snapshots of the machines", "overlay"),
             of_kernel("loop and ext4", host.try_loop(state), "the machines' disks", "-a loop ext4"),
-        )
-        if os.geteuid() == 0
-        else ()
-    )
+        ]
     return (
         *root_checks,
         of_cgroups(read("/proc/self/mountinfo"), read("/sys/fs/cgroup/cgroup.controllers")),
@@ -55,20 +53,14 @@ def of_fuse(*, there: bool) -> HostCheck:
 
 def findings(topology: Topology) -> tuple[Problem, ...]:
     """Return why containers can't run the topology: the image's limits, or a required watchdog without FUSE."""
-    needing = [
-        cluster
+    what = f"this host has no {watchdog.FUSE}, so its machines have no watchdog"
+    hint = "run 'modprobe fuse', or set watchdog = 'automatic'"
+    unwatched = (
+        Problem(f"clusters.{cluster.name}.patroni.watchdog", what, hint)
         for cluster in topology.clusters
-        if cluster.traits.sets_watchdog and cluster.patroni.watchdog == "required"
-    ]
-    what, hint = (
-        f"this host has no {watchdog.FUSE}, so its machines have no watchdog",
-        "run 'modprobe fuse', or set watchdog = 'automatic'",
+        if cluster.traits.sets_watchdog and cluster.patroni.watchdog == "required" and not watchdog.FUSE.exists()
     )
-    lacking = () if watchdog.FUSE.exists() else needing
-    return (
-        *registry.image_findings(topology),
-        *(Problem(f"clusters.{affected.name}.patroni.watchdog", what, hint) for affected in lacking),
-    )
+    return (*registry.image_findings(topology), *unwatched)
 
 
 class NspawnProvider(LabProvider):
