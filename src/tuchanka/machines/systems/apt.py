@@ -72,8 +72,7 @@ class AptState:
         Raises:
             HostError: apt can't ask a mirror.
         """
-        await self._copy_state(node)
-        await self._apt("apt-get", "update", "--error-on=any")
+        await self._refresh(node)
         return parse_changes(await self._apt(*UPGRADE, "--simulate"))
 
     async def fetch(self, node: Node) -> None:
@@ -83,8 +82,7 @@ class AptState:
 
     async def fetch_new(self, node: Node, packages: Sequence[str]) -> None:
         """Fetch packages that the node lacks, with their dependencies, and put them where its apt looks for them."""
-        await self._copy_state(node)
-        await self._apt("apt-get", "update", "--error-on=any")
+        await self._refresh(node)
         await self._apt("apt-get", "--yes", "--no-install-recommends", "--download-only", "install", *packages)
         await self._hand_over(node)
 
@@ -99,7 +97,8 @@ class AptState:
         """Remove the folder."""
         shutil.rmtree(self.root)
 
-    async def _copy_state(self, node: Node) -> None:
+    async def _refresh(self, node: Node) -> None:
+        """Copy the node's state of apt into the folder, and fetch the lists of its sources."""
         as_files = ("--dereference", "--hard-dereference", "--ignore-failed-read")
         await node.run(["tar", "--create", f"--file={CARRIED}", "--directory=/", *as_files, *STATE])
         packed = await node.get(CARRIED)
@@ -112,6 +111,7 @@ class AptState:
             archive.extractall(self.root, filter="data")
         architecture = (await node.run(["dpkg", "--print-architecture"])).stdout.strip()
         write_atomically(self.root / "apt.conf", CONFIG.format(root=self.root, architecture=architecture))
+        await self._apt("apt-get", "update", "--error-on=any")
 
     async def _apt(self, *words: str) -> str:
         hint = (

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.machines.base import Node
-from tuchanka.machines.systems.lacking import FETCH_S, FLUSH, INSTALL_S, ask_lacking, read_script
+from tuchanka.machines.systems.lacking import FETCH_S, FLUSH, INSTALL_S, ask_lacking, name_source, read_script
 from tuchanka.machines.systems.system import Change
 from tuchanka.machines.unattended import run_to_its_end
 
@@ -44,7 +44,7 @@ class Dnf:
             command = ["env", "LC_ALL=C", "dnf", "--assumeno", "install", *map(insist_on_pgdg, missing)]
             tried = await server.run(command, timeout=FETCH_S, check=False)
             if lacking := re.search(r"Unable to find a match:.* (/usr/pgsql-\S+)", tried.stderr):
-                hint = next(hint for pattern, hint in self.sources.items() if re.match(pattern, "postgresql"))
+                hint = name_source(self.sources, "postgresql")
                 what = f"no package has {lacking[1]}"
                 raise DeploymentError(what, where=server.name, hint=hint, code="package-unavailable")
             if unmet := re.search(r"nothing provides .*", tried.stderr):
