@@ -40,10 +40,8 @@ class IsolatedCopy:
         await storage.run_as_root(self.machine, "give", (paths.config,))
         self.note(f"copying the backup {backup.label}")
         move = Command(["mv", "-T", f"{paths.data}/postgresql.auto.conf", apart.altered(paths)])
-        client, finish = (
-            use_repository(self.machine, self.point.repositories[0]),
-            (move, remember_command(paths, options)),
-        )
+        client = use_repository(self.machine, self.point.repositories[0])
+        finish = move, remember_command(paths, options)
         await restore_backup(client, self.original, options, self.note, backup=backup, afterwards=finish, aside=paths)
 
     async def replay(self, port: int, finish: Callable[[Recovered], Awaitable[Recovered]]) -> Recovered:

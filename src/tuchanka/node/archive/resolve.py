@@ -294,10 +294,8 @@ async def _find_last_written(search: Search, timelines: Timelines) -> tuple[int,
     for timeline in sorted(timelines.own, reverse=True)[1:]:
         if timeline < max(timelines.choice.chosen, max(newest.left, default=newest.timeline)):
             break
-        if (
-            await sources.find_last_number(timeline)
-            >= lsn(newest.left.get(timeline, "0/0")) // catalogue.segment_bytes
-        ):
+        last_number = await sources.find_last_number(timeline)
+        if last_number >= lsn(newest.left.get(timeline, "0/0")) // catalogue.segment_bytes:
             rivals.append(await sources.read_way(timeline, timelines))
     last_commits, last_used = {}, timelines.arrived + 1  # a file's time is known to the second
     for lineage in (lineage for lineage in (newest, *rivals) if rivals and lineage.last(catalogue)):

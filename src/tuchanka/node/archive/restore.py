@@ -232,9 +232,8 @@ class Recovery:
     async def _forget(self) -> None:
         """Remove the record of the restore and its ``restore_command``, so that the next call starts anew."""
         await forget_restore(self.machine, self.paths)
-        await self.machine.run(
-            ["rm", "-f", *(f"{self.paths.data}/{FETCHER}{end}" for end in ("", ".last"))], user="postgres"
-        )
+        fetcher = f"{self.paths.data}/{FETCHER}"
+        await self.machine.run(["rm", "-f", fetcher, f"{fetcher}.last"], user="postgres")
 
 
 async def refill(

@@ -51,9 +51,8 @@ async def read_sealed(machine: Runner, paths: InstancePaths, point: RecoveryPoin
         return None
     if port := await pg_ctl.port(machine, paths):
         await psql_long(machine, port, "checkpoint", what="the checkpoint")
-    if await _describe_data(machine, paths) != seal["data"].replace(
-        "shut down", "in production" if port else "shut down"
-    ):
+    expected = seal["data"].replace("shut down", "in production") if port else seal["data"]
+    if await _describe_data(machine, paths) != expected:
         return None
     history = await machine.run(["cat", f"{paths.data}/pg_wal/{seal['timeline']:08X}.history"], user="postgres")
     way = read_lineage(seal["timeline"], history.stdout)

@@ -58,9 +58,8 @@ class Sources:
     async def read_way(self, timeline: int, timelines: Timelines) -> Lineage:
         """Return a timeline with its ancestors; it has none if no repository has its whole history file."""
         for client, catalogue in self.parts:
-            if (
-                lineage := await contents.read_way(client, self.instance, catalogue, timeline, timelines.histories)
-            ).left:
+            lineage = await contents.read_way(client, self.instance, catalogue, timeline, timelines.histories)
+            if lineage.left:
                 return lineage
         return Lineage(timeline)
 

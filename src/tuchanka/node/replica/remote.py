@@ -14,11 +14,9 @@ def select_file(name: str) -> str:
 
 async def query_server(machine: Runner, kept: KeptInstance, address: str, query: str) -> str | None:
     """Return the output of a query, or ``None`` if the server at this address gives no answer."""
-    server = (
-        f"{await replicator.locate_server(machine, kept.paths, address, kept.port, **ON_STANDBY)} dbname=postgres"
-    )
+    server = await replicator.locate_server(machine, kept.paths, address, kept.port, **ON_STANDBY)
     argv = ["env", f"PATH={kept.paths.programs}:/usr/bin:/bin", "sh", "-c", replicator.QUERY, "query"]
-    argv += [f"{server} connect_timeout=3 tcp_user_timeout=3000", kept.paths.pgpass, query]
+    argv += [f"{server} dbname=postgres connect_timeout=3 tcp_user_timeout=3000", kept.paths.pgpass, query]
     try:
         done = await machine.run(argv, user="postgres", timeout=ASK_S, check=False)
     except DeadlineExceeded:

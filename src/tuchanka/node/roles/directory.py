@@ -32,10 +32,9 @@ async def search(machine: Runner, synced: Synced, filters: Sequence[str], attrib
         *("ldapsearch", "-o", "ldif_wrap=no", "-x", "-H", synced.uri, "-D", synced.reader, "-y", DIRECTORY_PASSWORD),
         *("-b", synced.base, "-f", "-", "(&(objectClass=*)%s)", *attributes),
     ]
+    terms = "".join(f"{term}\n" for term in filters)
     try:
-        text = (
-            await machine.run(argv, stdin="".join(f"{term}\n" for term in filters).encode(), timeout=ASK_S)
-        ).stdout
+        text = (await machine.run(argv, stdin=terms.encode(), timeout=ASK_S)).stdout
     except CommandFailed as error:
         why = error.output.strip().rpartition("\n")[2] or f"status {error.status}"
         raise DeploymentError(f"the LDAP directory can't be queried: {why}", where=synced.instance) from error
