@@ -303,7 +303,6 @@ class Connection:
     """The way to one machine: made when it is needed, and again when it was lost."""
 
     def __init__(self, destination: Destination) -> None:
-        """Set up the state that all commands to one machine share; SSH connects only when it is first needed."""
         self.destination = destination
         # Another host may reach the same machine, and have a lab in a folder of the same name.
         place = f"{platform.node()}:{destination.socket}"

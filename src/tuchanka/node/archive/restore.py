@@ -315,10 +315,7 @@ async def stop_recovery(machine: Runner, paths: InstancePaths) -> None:
 async def _recover(
     machine: Runner, paths: InstancePaths, port: int, point: RecoveryPoint, note: Note, *, is_foreign: bool
 ) -> Recovered:
-    """Restore the backup unless that was done, replay the WAL to the point, verify that, and stop the server.
-
-    Data that ``is_foreign`` comes from another deployment, and gets its subscriptions disabled.
-    """
+    """Restore the backup unless that was done, replay the WAL to the point, verify that, and stop the server."""
     options = list_options(point)
     if not await resume_restore(machine, paths, options, note):
         await stop_recovery(machine, paths)

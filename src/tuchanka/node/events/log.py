@@ -163,10 +163,7 @@ def read_latest(path: str) -> Sequence[NodeEvent]:
 
 @lru_cache(maxsize=1)
 def _read_version(path: str, _version: tuple[int, ...]) -> Sequence[NodeEvent]:
-    """Return the log's latest events without failover steps, after each instance's last earlier role event.
-
-    ``_version`` is only the cache key: the file's modification time and size.
-    """
+    """``_version`` is only the cache key: the file's modification time and size."""
     events = [event for event in read_recent(path, FILE_BYTES) if event.kind != "step"]
     earlier = (event for event in events[:-LATEST_EVENTS] if event.kind in {"serving", "interrupted", "rejoined"})
     return [*{event.instance: event for event in earlier}.values(), *events[-LATEST_EVENTS:]]

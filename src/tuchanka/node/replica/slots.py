@@ -1,10 +1,8 @@
 """Keeps a slot on every node, so that the WAL for an absent replica outlasts a failover.
 
 The replica does not stream through these slots: a lost slot stops nothing, and none holds back VACUUM. Their bound
-is ``max_slot_wal_keep_size``; without a bound, there are no slots.
-
-The slots are named ``replica_on_NAME``. They retain at most ``max_slot_wal_keep_size``, and a node drops them before
-its disk is full.
+is ``max_slot_wal_keep_size``; without a bound, there are no slots. They are named ``replica_on_NAME``, and a node
+drops them before its disk is full.
 """
 
 from tuchanka.base.runner import Runner

@@ -146,7 +146,6 @@ class Supervisor:
     """The state of one running machine."""
 
     def __init__(self, spec: SupervisorSpec) -> None:
-        """Set up the state of the process that boots and power-cycles one container, and create its watchdog."""
         self.spec, self.paths = spec, spec.paths
         self.interface, self.second_port = interface(spec.name), port_name(SECOND_PORT, spec.name)
         self.has_second_link = spec.has_second_link

@@ -176,7 +176,6 @@ class VirtualBoxProvider(LabProvider):
     """The machines of one lab, in VirtualBox's group of the lab's name."""
 
     def __init__(self, folder: Path, topology: Topology, watchdog_s: float) -> None:
-        """Set up the provider of the lab with this state ``folder``; its network refuses all injected faults."""
         super().__init__(folder, topology, watchdog_s, missing, with_loader)
         self.network = Unbreakable()
 
