@@ -93,6 +93,19 @@ def parse(text: str, names: Mapping[str, str] | None = None) -> CrmView | None:
     condemned = {event.get("target") for event in root.iterfind("fence_history/fence_event[@status='pending']")}
     dc = root.find("summary/current_dc")
     options = root.find("summary/cluster_options")
+    resources = [
+        (resource.get("id", "").partition(":")[0], resource) for resource in root.iterfind("resources//resource")
+    ]
+    histories = [
+        ((history.get("id", ""), node.get("name", "")), history)
+        for node in root.iterfind("node_history/node")
+        for history in node.iterfind("resource_history")
+    ]
+    attributes = [
+        (node.get("name", ""), attribute.get("name", ""), attribute.get("value", ""))
+        for node in root.iterfind("node_attributes/node")
+        for attribute in node.iterfind("attribute")
+    ]
     return CrmView(
         coordinator=dc.get("name") if dc is not None and dc.get("present") == "true" else None,
         with_quorum=dc is not None and dc.get("with_quorum") == "true",
@@ -108,15 +121,12 @@ def parse(text: str, names: Mapping[str, str] | None = None) -> CrmView | None:
             for node in root.iterfind("nodes/node")
         },
         roles={
-            (resource.get("id", "").partition(":")[0], node.get("name", "")): resource.get("role", "")
-            for resource in root.iterfind("resources//resource")
+            (name, node.get("name", "")): resource.get("role", "")
+            for name, resource in resources
             for node in resource.iterfind("node")
         },
         fail_counts={
-            (history.get("id", ""), node.get("name", "")): history.get("fail-count", "0")
-            for node in root.iterfind("node_history/node")
-            for history in node.iterfind("resource_history")
-            if history.get("fail-count", "0") != "0"
+            place: count for place, history in histories if (count := history.get("fail-count", "0")) != "0"
         },
         fail_reasons={
             (failure.get("op_key", "").rpartition(f"_{failure.get('task')}_")[0], failure.get("node", "")): why
@@ -124,32 +134,24 @@ def parse(text: str, names: Mapping[str, str] | None = None) -> CrmView | None:
             if (why := unescape(failure.get("exitreason", "")))  # Pacemaker escapes it twice
         },
         scores={
-            (attribute.get("name", "").removeprefix(SCORE), node.get("name", "")): _score(attribute.get("value", ""))
-            for node in root.iterfind("node_attributes/node")
-            for attribute in node.iterfind("attribute")
-            if attribute.get("name", "").startswith(SCORE)
+            (name.removeprefix(SCORE), node): _score(value)
+            for node, name, value in attributes
+            if name.startswith(SCORE)
         },
         data_status={
-            (attribute.get("name", "").removesuffix(DATA_STATUS), node.get("name", "")): attribute.get("value", "")
-            for node in root.iterfind("node_attributes/node")
-            for attribute in node.iterfind("attribute")
-            if attribute.get("name", "").endswith(DATA_STATUS)
+            (name.removesuffix(DATA_STATUS), node): value
+            for node, name, value in attributes
+            if name.endswith(DATA_STATUS)
         },
         spared=frozenset(
-            (history.get("id", ""), node.get("name", ""))
-            for node in root.iterfind("node_history/node")
-            for history in node.iterfind("resource_history")
+            place
+            for place, history in histories
             if 0 < _score(history.get("fail-count", "0")) < _score(history.get("migration-threshold", "0")) - 1
         ),
-        unmanaged=frozenset(
-            resource.get("id", "").partition(":")[0]
-            for resource in root.iterfind("resources//resource")
-            if resource.get("managed") == "false"
-        ),
+        unmanaged=frozenset(name for name, resource in resources if resource.get("managed") == "false"),
         starting=frozenset(
-            (history.get("id", ""), node.get("name", ""))
-            for node in root.iterfind("node_history/node")
-            for history in node.iterfind("resource_history")
+            place
+            for place, history in histories
             for operation in history.iterfind("operation_history[@task='start']")
             if operation.get("rc") == NO_STATUS_YET
         ),
