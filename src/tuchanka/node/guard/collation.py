@@ -7,6 +7,7 @@ none. An administrator accepts them by renaming the mark. ``agent/collation.pl``
 from pathlib import Path
 
 from tuchanka.base.instance_paths import ACCEPTED_COLLATION, OTHER_COLLATION
+from tuchanka.node.common.text import read_text
 
 VERSIONS = """\
 select coalesce(string_agg(distinct actual, ',' order by actual), '')
@@ -17,7 +18,7 @@ OLDEST_VERSION = 15
 
 def has_versions(data: str) -> bool:
     """Say whether the data directory's PostgreSQL version records collation versions in pg_database."""
-    return int(_read_text(f"{data}/PG_VERSION") or 0) >= OLDEST_VERSION
+    return int(read_text(f"{data}/PG_VERSION") or 0) >= OLDEST_VERSION
 
 
 def is_marked(data: str) -> bool:
@@ -32,11 +33,7 @@ def update_mark(data: str, versions: str, primary_versions: str | None) -> None:
     the file. ``primary_versions`` is ``None`` without a primary, and then no file is created.
     """
     mark = Path(data + OTHER_COLLATION)
-    if versions in {"", primary_versions, _read_text(data + ACCEPTED_COLLATION)}:
+    if versions in {"", primary_versions, read_text(data + ACCEPTED_COLLATION)}:
         mark.unlink(missing_ok=True)
-    elif primary_versions is not None and _read_text(str(mark)) != versions:
+    elif primary_versions is not None and read_text(str(mark)) != versions:
         mark.write_text(versions, encoding="utf-8")
-
-
-def _read_text(path: str) -> str:
-    return Path(path).read_text(encoding="utf-8") if Path(path).exists() else ""

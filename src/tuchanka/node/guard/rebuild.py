@@ -29,6 +29,7 @@ from tuchanka.node.postgres.long_work import run_long
 from tuchanka.node.postgres.pg_ctl import runs
 from tuchanka.node.postgres.pg_rewind import FLUSH, make_fetch_command
 from tuchanka.node.postgres.probes import render_controldata
+from tuchanka.node.postgres.psql import NOT_CONNECTED
 from tuchanka.node.postgres.storage import flush_command
 from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.node.postgres.wal_reader import READER, read_wal
@@ -36,8 +37,6 @@ from tuchanka.node.restore import copy_facts
 from tuchanka.node.restore.facts import CopySeen, PrimarySeen
 
 SQL = f"select json_build_array({TIMELINE}, {HISTORY}) where not pg_is_in_recovery()"
-NO_CONNECTION = 2
-"""The exit status of psql."""
 REJECTED = "tuchanka.rejected"
 """Marks old data that is kept only until the base backup is complete."""
 HOLE = ".wal-hole"
@@ -152,7 +151,7 @@ class Rebuild:
         """Return the source's timeline and history; ``None`` if it accepts no connection, or is no primary."""
         psql = ["env", format_environment(), f"{self.paths.programs}/psql", "-XAtqw", "-d", source, "-c", SQL]
         done = await self.machine.run(psql, check=False)
-        if done.status not in {0, NO_CONNECTION}:
+        if done.status not in {0, NOT_CONNECTED}:
             raise DeploymentError(f"the primary does not report its timeline: {done.stderr.strip()}")
         if not done.stdout.strip():
             return None
