@@ -76,11 +76,8 @@ class Corosync:
             ctypes.CFUNCTYPE(None, U64, U64, RingId, U32, POINTER)(self._note_ring),
         )
         on_quorum, on_message, on_ring = (ctypes.cast(callback, POINTER) for callback in self._callbacks)
-        of_quorum, of_cpg, of_votes = (
-            (POINTER * 3)(on_quorum),
-            (POINTER * 3)(on_message),
-            (POINTER * 3)(0, 0, on_ring),
-        )
+        table = POINTER * 3
+        of_quorum, of_cpg, of_votes = table(on_quorum), table(on_message), table(0, 0, on_ring)
         name = ctypes.create_string_buffer(len(group).to_bytes(4, sys.byteorder) + group.encode(), 132)
         descriptors = ctypes.c_int(), ctypes.c_int(), ctypes.c_int()
         _require(self._quorum.quorum_initialize(ctypes.byref(self._of_quorum), of_quorum, ctypes.byref(U32())))

@@ -95,11 +95,8 @@ class Election:
     @property
     def peer(self) -> Role | None:
         """The role that the other node has last announced; ``None`` if that is too old, or the node has left."""
-        return (
-            self.last_peer
-            if self.corosync.members == 2 and self.host.read_clock() < self._heard_at + FORGET_S
-            else None
-        )
+        is_current = self.corosync.members == 2 and self.host.read_clock() < self._heard_at + FORGET_S
+        return self.last_peer if is_current else None
 
     def is_outdated(self) -> bool:
         """Say whether this copy's right to be the only promotable one is stale, as after a restored disk snapshot.

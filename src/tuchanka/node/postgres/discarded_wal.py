@@ -150,9 +150,8 @@ async def find_discarded(machine: Runner, paths: InstancePaths, primary: Runner,
 async def list_unsaved(machine: Runner, paths: InstancePaths, wal: DiscardedWal) -> UnsavedWal:
     """Return the segments, of any timeline, that have some of the WAL and are not saved yet."""
     argv = ["sh", "-ec", UNSAVED, "wal", f"{paths.data}/pg_wal", str(wal.segment_bytes), str(lsn(wal.begin))]
-    listed = await run_long(
-        machine, [*argv, wal.directory], user="postgres", what="the listing of the WAL", check=False
-    )
+    argv.append(wal.directory)
+    listed = await run_long(machine, argv, user="postgres", what="the listing of the WAL", check=False)
     if listed.status:
         raise explain_failed_probe(machine, f"the listing of the WAL of {wal.instance}", listed)
     if not (files := tuple(listed.stdout.split())):

@@ -87,9 +87,8 @@ class Meter:
         if self._backends is None:
             return []
         port, condition = self._backends
-        answer = await psql(
-            self.machine, port, BACKENDS.format(condition=condition), sockets=self._sockets, check=False
-        )
+        query = BACKENDS.format(condition=condition)
+        answer = await psql(self.machine, port, query, sockets=self._sockets, check=False)
         return [f"pid={pid}" for pid in answer.stdout.split()]
 
     async def watch(self, work: Coroutine[Any, Any, T], *, what: str, still_s: float = STILL_S) -> T:
@@ -120,9 +119,8 @@ async def run_long(
     """
     mark = f"tuchanka-{hashlib.sha256(repr((list(argv), stdin)).encode()).hexdigest()[:16]}"
     variables = [f"{MARK}={mark}", *([f"PGAPPNAME={mark}"] if port else [])]
-    meter = Meter(
-        machine, mark=mark, backends=(port, f"application_name = '{mark}'") if port else None, sockets=sockets
-    )
+    backends = (port, f"application_name = '{mark}'") if port else None
+    meter = Meter(machine, mark=mark, backends=backends, sockets=sockets)
     work = machine.run(["env", *variables, *argv], stdin=stdin, user=user, timeout=UNLIMITED_S, check=check)
     return await meter.watch(work, what=what, still_s=still_s)
 

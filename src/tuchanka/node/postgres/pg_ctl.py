@@ -78,10 +78,9 @@ async def start_to_stay(
     unit = ["systemd-run", "--quiet", "--collect", "--property=Type=forking", "--property=OOMPolicy=continue"]
     unit += ["--property=TimeoutSec=infinity", "--property=KillSignal=SIGINT", "--property=TasksMax=infinity"]
     unit += [*(f"--property={one}" for one in properties), *([f"--unit={name}"] if name else []), "--"]
-    command = [
-        *start_command(paths, settings + TITLES * is_lone_standby, stays=True),
-        *([] if waits else ["--no-wait"]),
-    ]
+    command = start_command(paths, settings + TITLES * is_lone_standby, stays=True)
+    if not waits:
+        command.append("--no-wait")
     if is_lone_standby:
         command = _await_recovery_only(paths, command)
     await _run(machine, paths, [*unit, "sh", "-c", AS_SERVER, "start", *command], None)
@@ -94,14 +93,9 @@ def start_command(paths: InstancePaths, settings: str = "", *, stays: bool = Fal
     return [*command, "-o", options] if options else command
 
 
-def explain_start(paths: InstancePaths, command: Sequence[str]) -> list[str]:
-    """Return a command that runs ``command``, and prints what the server has logged if that fails."""
-    return ["sh", "-c", START, "start", paths.log, *command]
-
-
 async def _run(machine: Runner, paths: InstancePaths, command: list[str], user: str | None) -> None:
     """Run a command that starts the server; if it fails, the error is the server's own."""
-    argv, what = explain_start(paths, command), f"the start of {paths.instance}"
+    argv, what = ["sh", "-c", START, "start", paths.log, *command], f"the start of {paths.instance}"
     done = await wait_for_servers(machine, argv, [paths.data], what=what, user=user, check=False)
     if done.status:
         said = done.stderr or done.stdout
@@ -120,13 +114,8 @@ async def stop(machine: Runner, paths: InstancePaths, *, check: bool = True) -> 
     """
     command = [f"{paths.programs}/pg_ctl", "stop", "-D", paths.data, "-m", "fast", *WAIT]
     if not check:
-        command = [
-            "sh",
-            "-c",
-            f'{runs(paths.data)} || rm -f {paths.data}/postmaster.pid; exec "$@"',
-            "stop",
-            *command,
-        ]
+        remove_stale = f'{runs(paths.data)} || rm -f {paths.data}/postmaster.pid; exec "$@"'
+        command = ["sh", "-c", remove_stale, "stop", *command]
     what = f"the stop of {paths.instance}"
     await wait_for_servers(machine, command, [paths.data], what=what, user="postgres", check=check)
 

@@ -127,12 +127,8 @@ async def tablespaces(
 ) -> tuple[str, ...]:
     """Return the primary's tablespace directories; none if it refuses. A timeout raises ``DeadlineExceeded``."""
     server = f"{await locate_server(machine, paths, address, port, user)} dbname=postgres connect_timeout=5"
-    done = await machine.run(
-        ["sh", "-c", QUERY, "tablespaces", server, paths.pgpass, LOCATIONS],
-        user="postgres",
-        timeout=ASK_S,
-        check=False,
-    )
+    argv = ["sh", "-c", QUERY, "tablespaces", server, paths.pgpass, LOCATIONS]
+    done = await machine.run(argv, user="postgres", timeout=ASK_S, check=False)
     return tuple(line for line in done.stdout.splitlines() if line.startswith("/"))
 
 

@@ -173,12 +173,8 @@ class Progress:
         """Read a line of output: pg_basebackup and pg_rewind report kilobytes, and pgBackRest a percentage."""
         report = re.match(rb"\s*(\d+)/(\d+) kB", line)
         if report:
-            self.done, self.total, self.phase, self.is_reported = (
-                int(report[1]) << 10,
-                int(report[2]) << 10,
-                b"",
-                True,
-            )
+            self.done, self.total = int(report[1]) << 10, int(report[2]) << 10
+            self.phase, self.is_reported = b"", True
         elif re.search(rb"\bP\d+ +(DETAIL|INFO): ", line):
             for percentage in re.findall(rb", (\d+\.?\d*)%\)", line):
                 self.share = float(percentage) / 100

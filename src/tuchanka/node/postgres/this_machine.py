@@ -42,9 +42,8 @@ class ThisMachine:
             async with asyncio.timeout(timeout):
                 out, err = await process.communicate(stdin)
         except TimeoutError as error:
-            raise DeadlineExceeded(
-                f"{in_words(argv)!r} did not finish within {timeout:g} s", where=self.name
-            ) from error
+            what = f"{in_words(argv)!r} did not finish within {timeout:g} s"
+            raise DeadlineExceeded(what, where=self.name) from error
         finally:
             if process.returncode is None:
                 await kill_process(process, own_session=True)

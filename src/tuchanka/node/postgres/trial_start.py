@@ -53,12 +53,9 @@ def read_glance(text: str) -> str:
     wanted, there = (*text.splitlines(), "", "")[:2]
     if not (wanted.isdecimal() and there.isdecimal()):
         return wanted.partition("postgres: ")[2]
-    more = int(wanted) > int(there)
-    return (
-        f"the server needs {size(int(wanted) << 20)} of shared memory, but the node has {size(int(there) << 20)}"
-        if more
-        else ""
-    )
+    if int(wanted) <= int(there):
+        return ""
+    return f"the server needs {size(int(wanted) << 20)} of shared memory, but the node has {size(int(there) << 20)}"
 
 
 async def refusal(machine: Runner, paths: InstancePaths) -> str:

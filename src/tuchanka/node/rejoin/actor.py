@@ -82,9 +82,8 @@ class Actor(LocalRestorer):
                 await self.wait_for_members(followers, FOLLOWERS_S)
         await self._give_head_start()
         if best:
-            await keep_scores(
-                self.machine, {instance.name: (self.node, *instance.others) for instance in self.instances}, best
-            )
+            nodes = {instance.name: (self.node, *instance.others) for instance in self.instances}
+            await keep_scores(self.machine, nodes, best)
         resumable = (ranking for ranking in decision.rankings if ranking.can_resume)
         await together(*(head_start.resume_primary(self.machine, self.node, ranking) for ranking in resumable))
         await self.start_units()

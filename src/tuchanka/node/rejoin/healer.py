@@ -92,9 +92,8 @@ class Healer:
             # A peer that boots later must still learn of the copy that contradicts it, or that yields to it.
             has_news = decision.is_final or bool(facts.rebuilding)
             is_telling = has_news and self.observer.exchange is not None
-            may_resume = (
-                decision.state is State.SUSPENDED and "pacemaker" in facts.units
-            )  # or the report would be late
+            # The rounds go on while Pacemaker may resume a copy, or the report would be late.
+            may_resume = decision.state is State.SUSPENDED and "pacemaker" in facts.units
             if needs_person and not (is_telling or may_resume):
                 await self._leave_corosync()
                 return RestoreRefused.exit_status

@@ -75,11 +75,8 @@ def render_script(paths: InstancePaths) -> str:
         "stray": f"[ ! -e {paths.stray} ] || echo yes",
         "pair": f"if [ -e {find_settings_file(paths.instance)} ]; then INSPECTED_DATA={paths.data} {show_state}; fi",
     }
-    return (
-        "cd /\n"
-        + "\n".join(f"echo '@@{name}'; {command} 2>/dev/null" for name, command in sections.items())
-        + "\ntrue"
-    )
+    lines = (f"echo '@@{name}'; {command} 2>/dev/null" for name, command in sections.items())
+    return "\n".join(("cd /", *lines, "true"))
 
 
 def read_copy(text: str, *, where: str) -> CopySeen:
@@ -173,9 +170,9 @@ async def scan_wal(machine: Runner, paths: InstancePaths, seen: CopySeen) -> Log
     The first checkpoint after a promotion takes minutes. Until then, pg_rewind begins on an earlier timeline.
     """
     data = seen.data
-    numbers = sorted(segment.number for segment in seen.segments if data and segment.timeline == data.timeline)
     if data is None:
         return NO_LOG
+    numbers = sorted(segment.number for segment in seen.segments if segment.timeline == data.timeline)
     if not numbers:
         return Log(is_gone=data.crashed)
     size = data.segment_bytes

@@ -166,13 +166,10 @@ class Ranking:
         """Raise ``RestoreRefused`` if only an administrator can choose the copy."""
         self.refuse_loss(cluster)
         if self.is_parted:
-            what = (
-                "two copies have been primaries, or WAL is reset or unreadable, so either node may have the only copy"
-            )
+            cause = "two copies have been primaries, or WAL is reset or unreadable"
+            what = f"{self.instance}: {cause}, so either node may have the only copy of some commits"
             hint = f"run 'tuchanka restore {cluster}', which asks before it promotes {self.best}"
-            raise RestoreRefused(
-                f"{self.instance}: {what} of some commits", where=cluster, hint=hint, code="histories-diverged"
-            )
+            raise RestoreRefused(what, where=cluster, hint=hint, code="histories-diverged")
 
 
 def rank_copies(instance: str, copies: Mapping[str, Found], home: str, *, is_pair: bool) -> Ranking:

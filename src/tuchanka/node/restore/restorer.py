@@ -31,16 +31,7 @@ from tuchanka.node.postgres.storage import flush_command
 from tuchanka.node.postgres.work_state import Note
 from tuchanka.node.postgres.work_unit import Command, find_work, wait_for_work
 from tuchanka.node.restore import copy_facts
-from tuchanka.node.restore.facts import (
-    METHODS,
-    NO_PRIMARY,
-    Capabilities,
-    CopySeen,
-    NodeSeen,
-    PrimarySeen,
-    Seen,
-    ServerSeen,
-)
+from tuchanka.node.restore.facts import METHODS, Capabilities, CopySeen, NodeSeen, PrimarySeen, Seen, ServerSeen
 from tuchanka.node.restore.node_state import KeptInstance, NodeSettings
 from tuchanka.node.restore.plan import RestoreStep, make_plan
 
@@ -113,9 +104,8 @@ class Restorer(ABC):
         An unfinished PITR, or a copy or rewind that still runs, is dealt with first: only its step is returned, and a
         new plan must follow. An unsafe or impossible restore raises, as ``make_plan`` and ``check_method`` do.
         """
-        if unfinished := [
-            instance.name for instance in self.instances if await has_old_data(self.machine, instance.paths)
-        ]:
+        unfinished = [kept.name for kept in self.instances if await has_old_data(self.machine, kept.paths)]
+        if unfinished:
             return tuple(map(self._plan_putting_back, unfinished))
         work = {instance.name: await find_work(self.machine, instance.paths) for instance in self.instances}
         if running := {name: f"attach to the running {state}" for name, state in work.items() if state}:
@@ -146,7 +136,8 @@ class Restorer(ABC):
         machine, paths, primary = self.machine, kept.paths, server.primary
         await refuse_other_server(machine, paths, kept.port)
         copy = await copy_facts.inspect_copy(machine, paths)
-        facts = Seen(kept.name, self.node, copy, primary, NO_PRIMARY, server.streams, server.in_recovery is False)
+        takes_writes = server.in_recovery is False
+        facts = Seen(kept.name, self.node, copy, primary, streaming=server.streams, takes_writes=takes_writes)
         if server.streams or primary is None or primary == self.node:
             return facts
         source = await self.inspect_primary(kept, primary, copy)
@@ -231,13 +222,9 @@ class Restorer(ABC):
                     raise DeploymentError(what, where=self.node)
                 if method == "base-backup":
                     what = f"{name} does not stream although its data was copied from the primary"
+                    what += f": {complaint}" if complaint else ""
                     hint = f"'journalctl -t postgres-{name}' on that node has the server's log"
-                    raise DeploymentError(
-                        f"{what}: {complaint}" if complaint else what,
-                        where=self.node,
-                        hint=hint,
-                        code="not-streaming",
-                    )
+                    raise DeploymentError(what, where=self.node, hint=hint, code="not-streaming")
                 self.failed_methods[name].add(method)
             steps, began = await self.plan(), time.monotonic()
 
@@ -333,9 +320,8 @@ class Restorer(ABC):
                 await handle(machine, paths, "delete")
             case "delta":
                 address = kept.others[await self.locate_primary(kept)]
-                await handle(
-                    machine, paths, "prepare", await replicator.tablespaces(machine, paths, address, kept.port)
-                )
+                locations = await replicator.tablespaces(machine, paths, address, kept.port)
+                await handle(machine, paths, "prepare", locations)
                 await own_files.handle(machine, paths, "save")
                 await delta_restore(machine, paths, note)
                 await own_files.handle(machine, paths, "put-back")
@@ -391,10 +377,8 @@ class Restorer(ABC):
         Pacemaker is started again if it exits. It does so if the DC does not admit it, as after the node was lost
         while the DC was fetching its configuration. That says nothing about the data, and the next start is admitted.
         """
-        meter, node = (
-            Meter(self.machine, servers=[instance.paths.data for instance in self.instances]),
-            NodeSeen(self.node),
-        )
+        meter = Meter(self.machine, servers=[instance.paths.data for instance in self.instances])
+        node = NodeSeen(self.node)
 
         async def observe_once() -> bool:
             nonlocal node

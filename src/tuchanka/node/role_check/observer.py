@@ -73,9 +73,7 @@ class Observer:
         """Say whether Pacemaker has promoted the instance on this node, and on no other."""
         locate = ["crm_resource", "--locate", f"--resource={self._instance}-clone"]
         try:
-            output = subprocess.run(
-                locate, capture_output=True, encoding="utf-8", timeout=LOCATE_S, check=False
-            ).stdout
+            done = subprocess.run(locate, capture_output=True, encoding="utf-8", timeout=LOCATE_S, check=False)
         except subprocess.TimeoutExpired:
             return False
-        return re.findall(r"running on: (\S+) (?:Promoted|Master)", output) == [self._node]
+        return re.findall(r"running on: (\S+) (?:Promoted|Master)", done.stdout) == [self._node]
