@@ -245,8 +245,12 @@ def _describe_loss(copies: Mapping[str, Found], best: str, disputes: Mapping[str
     fate = "cannot be reached" if copies[lost].away else "no longer has its data"
     if first.has_own_timeline:  # the two histories have parted before its last position
         return f"{lost} {fate}; promoting {best} may lose every commit since {best} was promoted outside the cluster"
-    position = position_text(first.reached[1]) + (first.written and f" (written at {first.written})")
-    return f"{lost} {fate}; promoting {best} loses every commit after WAL position {position}"
+    return f"{lost} {fate}; {_describe_promotion(best, first)}"
+
+
+def _describe_promotion(node: str, copy: Found) -> str:
+    position = position_text(copy.reached[1]) + (copy.written and f" (written at {copy.written})")
+    return f"promoting {node} loses every commit after WAL position {position}"
 
 
 def describe_missing_quorum(copies: Mapping[str, Found], best: str, confirming: int) -> str:
@@ -258,11 +262,8 @@ def describe_missing_quorum(copies: Mapping[str, Found], best: str, confirming: 
     missing = [node for node, copy in copies.items() if copy.data is None]
     if len(missing) <= confirming or not any(copy.away for copy in copies.values()):
         return ""
-    first = copies[best]
-    position = position_text(first.reached[1]) + (first.written and f" (written at {first.written})")
     return (
-        f"acknowledged commits may exist only on {' and '.join(missing)}; "
-        f"promoting {best} loses every commit after WAL position {position}"
+        f"acknowledged commits may exist only on {' and '.join(missing)}; {_describe_promotion(best, copies[best])}"
     )
 
 
