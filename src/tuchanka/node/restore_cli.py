@@ -110,7 +110,6 @@ def main(words: Sequence[str] | None = None, settings_file: str = SETTINGS) -> i
 
 
 def _ask(question: str) -> bool:
-    """Return whether the user answers yes."""
     sys.stderr.write(f"{question} [y/N]: ")
     sys.stderr.flush()
     return sys.stdin.readline().strip().lower() in {"y", "yes"}

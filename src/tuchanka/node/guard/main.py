@@ -1,14 +1,13 @@
 """The loop of patroni-guard. Its argument is the file with its settings.
 
-The guard never promotes a server, and never changes Patroni's keys. It stops the primary and its Patroni, which gives
-up the leader key once the server is down. Patroni stays stopped: on a full disk pg_rewind would fail.
-The guard also gives the leader its permit to write the archive.
+The guard never promotes a server, and never changes Patroni's keys. It gives the leader its permit to write the
+archive.
 
 The guard tests every second, by starting a process and writing 64 KiB to the data and WAL directories. After failures
-for ``retry_timeout``, it shuts the server down and stops Patroni, which stays stopped because pg_rewind would lack
-space. The primary stays while Patroni is paused, and unless a promotable standby lacks at most 1 MiB of WAL and has a
-key below /tuchanka/fit/ in etcd. On a full disk the shutdown checkpoint fails, so an asynchronous standby may miss
-commits.
+for ``retry_timeout``, it stops the primary and its Patroni, which gives up the leader key once the server is down.
+Patroni stays stopped, because pg_rewind would lack space. The primary stays while Patroni is paused, and unless a
+promotable standby lacks at most 1 MiB of WAL and has a key below /tuchanka/fit/ in etcd. On a full disk the shutdown
+checkpoint fails, so an asynchronous standby may miss commits.
 """
 
 import json
@@ -108,7 +107,6 @@ class Guard:
             self._say(f"the mark of another collation version cannot be changed: {error}")
 
     def _read_primary_versions(self) -> str:
-        """Return the collation versions that the primary has published in etcd, or ""."""
         return self._etcd.read_keys(self._settings.fit_keys).get(COLLATION_KEY, "")
 
     def _update_permit(self, *, is_standby: bool) -> bool:
@@ -189,14 +187,12 @@ class Guard:
         return self._session.receive(ANSWER_S, abandon=True) if self._session.send(query) else None
 
     def _say(self, text: str) -> None:
-        """Write a line to stderr, unless it repeats the last one."""
         if text != self._said:
             sys.stderr.write(f"{text}\n")
         self._said = text
 
 
 def _name_trouble(trouble: str) -> str:
-    """Return the event kind for the description of a node's fault."""
     if "space" in trouble:
         return "disk-full"
     return "storage-failed" if "write" in trouble else "out-of-processes"

@@ -116,7 +116,6 @@ class Rebuild:
         await save_wal(self.machine, self.paths, wal)
 
     async def _record_step(self, step: str) -> None:
-        """Log a step of the rebuild to the journal, as a ``restore`` event."""
         line = f"{self.paths.instance}: {step} [event: restore]"
         await self.machine.run(["logger", "--tag=restore", "--", line], check=False)
 
@@ -188,7 +187,6 @@ class Rebuild:
             subprocess.check_call(["sync", self.data.parent])
 
     async def _handle(self, verb: data_files.Verb) -> None:
-        """Run an action of data_files.sh, such as "delete" or "put-aside", on the data directory."""
         command = data_files.as_command(self.paths, verb)
         await run_long(self.machine, command.argv, stdin=command.stdin.encode(), what=verb)
 
@@ -278,10 +276,7 @@ class Rebuild:
 
 
 def main() -> int:
-    """Run ``copy-check`` for Patroni, and return the exit status.
-
-    The verb ``rewind`` replaces pg_rewind, ``copied`` follows pg_basebackup, and ``start`` precedes Patroni's start.
-    """
+    """Run ``copy-check`` for Patroni, and return the exit status."""
     verb, node, instance, version, data, wal, *arguments = sys.argv[1:]
     rebuild = Rebuild(ThisMachine(node), InstancePaths(int(version), instance, found={"data": data, "wal": wal}))
     try:

@@ -302,7 +302,6 @@ class Election:
         return follows_peer or self.host.read_clock() > self._announced_at + ANNOUNCE_S
 
     def _read_role(self) -> Role:
-        """Return this copy's present state, as it is announced to the peer."""
         copy = self.copy
         return Role(
             sole=copy.is_sole(),

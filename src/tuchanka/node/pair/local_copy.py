@@ -265,7 +265,6 @@ class LocalCopy:
             self.host.send_signal(pid, signal.SIGHUP)
 
     def _find_processes(self, title: re.Pattern[str]) -> dict[int, str]:
-        """Return process ID → title for the postmaster's children whose title matches."""
         postmaster = self.find_postmaster()
         children = self.host.list_children(postmaster) if postmaster else {}
         return {pid: text for pid, text in children.items() if title.search(text)}
@@ -293,5 +292,4 @@ class LocalCopy:
         return data_directory.decode_control(self._read(CONTROL_FILE, CONTROL_BYTES))
 
     def _read(self, name: str, size: int) -> bytes:
-        """Return up to ``size`` bytes of a file in the data directory."""
         return self.host.read_data_file(f"{self.data}/{name}", size)

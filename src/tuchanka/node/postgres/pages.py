@@ -8,8 +8,6 @@ reads no WAL record. Its text is sent with each call, so it imports only the sta
     follow INSTANCE PROGRAMS DATA FORK... COMMAND runs pg_rewind, and meanwhile reads what begin has left
     finish INSTANCE DATA                          fails if pg_rewind has kept a page of that list
 
-Only the files are read that have changed since about the last checkpoint before the fork.
-
 The checks read each relation file that has changed since about the last checkpoint before the fork, by its
 modification time. A pair's former primary that has acknowledged no commit alone reads most files while pg_rewind
 runs, so only the check after the rewind covers those pages. Patroni's crash recovery can hide a lost end of the WAL

@@ -345,7 +345,6 @@ def _decide_restore(own: NodeFacts, record: Record) -> Decision:
 
 
 def _pause(record: Record) -> Decision:
-    """Return the decision to wait before the next attempt, with the last error in the ``record`` of attempts."""
     reason = f"pausing for {record.pause_s:g} s: {record.last_error or 'an attempt was interrupted'}"
     return Decision(State.FAILING if record.keeps_failing else State.RETRYING, reason)
 
@@ -469,5 +468,4 @@ def _compare_copies(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Decision:
 
 
 def _has_server(peers: Mapping[str, PeerFacts], *kinds: Server) -> bool:
-    """Say whether the probe of any peer's PostgreSQL server has one of these results."""
     return any(server in kinds for peer in peers.values() for server in peer.servers.values())

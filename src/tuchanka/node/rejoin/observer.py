@@ -171,7 +171,6 @@ class Observer:
         return await self._exchange_copies(facts, peers)
 
     async def _probe_storage(self, facts: NodeFacts) -> NodeFacts:
-        """Add a full disk, and the evidence of damage, to the facts."""
         full_disk = await holds.find_full_disk(self.machine, self.settings)
         if full_disk:  # that explains a failed write, and is no damage
             Path(files.STORAGE_FAILED).unlink(missing_ok=True)
@@ -191,7 +190,6 @@ class Observer:
         return {peer: PeerFacts(servers[peer]) for peer in servers}
 
     async def _has_server(self, *data_directories: str) -> bool:
-        """Say whether PostgreSQL runs in any of these directories."""
         runs = " || ".join(f"{{ {pg_ctl.runs(data)}; }}" for data in data_directories) or "false"
         return bool((await self.machine.run(["sh", "-c", f"if {runs}; then echo yes; fi"])).stdout)
 

@@ -278,7 +278,6 @@ def find_lost_copy(copies: Mapping[str, Found], best: str) -> str:
 
 
 def _compare(copy: Found, first: Found) -> str:
-    """Describe a copy in relation to the best copy."""
     (timeline, position), (best_timeline, best_position) = copy.reached, first.reached
     if copy.away:
         return f"can't be reached, and may have taken over{first.written and f' since {first.written}'}"

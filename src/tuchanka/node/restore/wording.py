@@ -18,7 +18,6 @@ def explain_choice(seen: Seen, choice: MethodChoice) -> str:
 
 
 def _explain_cause(seen: Seen, data: ControlData, choice: MethodChoice) -> str:
-    """Return the clause for the user that spells out ``choice.cause``, the reason for a copy's restore method."""
     source = seen.source
     behind = f"its timeline {data.timeline} up to {seen.reached} is a part of the primary's history"
     forked = f"its timeline {data.timeline} ends at {seen.reached}, but the primary left that timeline at "
@@ -64,7 +63,6 @@ def _describe_replay(seen: Seen, data: ControlData, gap: str) -> str:
 
 
 def _describe_gap(seen: Seen, segment: str) -> str:
-    """Say that a segment of the primary's WAL is not available."""
     if seen.source.archive is None:
         return f"the primary no longer has {segment} of its WAL"
     problem = f" ({seen.source.archive.problem})" if seen.source.archive.problem else ""

@@ -31,7 +31,7 @@ HANDSHAKE = b"\x16"
 CLIENT_S, PEER_S = 5.0, 0.5
 """A client has ``CLIENT_S`` for its whole request, however slowly it sends."""
 MOST_CLIENTS = 64
-"""A further connection displaces the oldest. Each client has ``CLIENT_S`` to complete its request."""
+"""A further connection displaces the oldest."""
 FRESH_S = 1.0
 """A node that has not heard from its server and from Corosync for so long is not sure."""
 UNPRIVILEGED = "nobody"

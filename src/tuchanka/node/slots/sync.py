@@ -82,7 +82,6 @@ class SlotSync:
     """Watches one copy. A statement that fails is in the server's log, and is repeated after the next look."""
 
     def __init__(self, sockets: str, settings: SyncSettings) -> None:
-        """Prepare to keep failover slots synchronized on a local server; ``sockets`` is its socket directory."""
         self._sockets, self._settings = sockets, settings
         self._session = Session(sockets, settings.port, "slot-guard")
         self._standbys = set(settings.standbys.values())

@@ -68,7 +68,6 @@ class TimeoutKeeper:
     """Watches one copy."""
 
     def __init__(self, sockets: str, settings: TimeoutSettings) -> None:
-        """Prepare to manage a local server's replication timeouts; ``sockets`` is its socket directory."""
         self._sockets, self._settings = sockets, settings
         self._next_attempt_at, self._has_role_default = 0.0, False
         self._owes_reload = False
