@@ -6,9 +6,11 @@ disk: the recorder is its only writer. A machine and ``FIELD=VALUE`` for further
 
 import json
 import os
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections import deque
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, suppress
 from functools import lru_cache
+from itertools import chain
 from pathlib import Path
 from typing import Literal, NamedTuple
 
@@ -139,14 +141,17 @@ def parse_events(text: str) -> list[NodeEvent]:
     return events
 
 
-def read_recent(path: str, most_bytes: int) -> list[NodeEvent]:
-    """Return the events in the last bytes of a log."""
-    tail = b""
-    for name in (path, f"{path}.1"):
-        with suppress(FileNotFoundError), Path(name).open("rb") as file:
-            file.seek(max(file.seek(0, os.SEEK_END) - max(most_bytes - len(tail), 0), 0))
-            tail = file.read() + b"\n" + tail
-    return parse_events(tail.decode(errors="replace"))
+def read_recent(path: str, most_bytes: int) -> Iterator[NodeEvent]:
+    """Yield the events in the last bytes of a log; line by line, because a daemon keeps the memory of its peak."""
+    with ExitStack() as stack:
+        files = []
+        for name in (path, f"{path}.1"):
+            with suppress(FileNotFoundError):
+                files.append(file := stack.enter_context(Path(name).open("rb")))
+                size = file.seek(0, os.SEEK_END)
+                most_bytes -= size - file.seek(max(size - most_bytes, 0))
+        for line in chain(*reversed(files)):
+            yield from parse_events(line.decode(errors="replace").rstrip())
 
 
 def read_latest(path: str) -> Sequence[NodeEvent]:
@@ -164,9 +169,13 @@ def read_latest(path: str) -> Sequence[NodeEvent]:
 @lru_cache(maxsize=1)
 def _read_version(path: str, _version: tuple[int, ...]) -> Sequence[NodeEvent]:
     """``_version`` is only the cache key: the file's modification time and size."""
-    events = [event for event in read_recent(path, FILE_BYTES) if event.kind != "step"]
-    earlier = (event for event in events[:-LATEST_EVENTS] if event.kind in {"serving", "interrupted", "rejoined"})
-    return [*{event.instance: event for event in earlier}.values(), *events[-LATEST_EVENTS:]]
+    latest: deque[NodeEvent] = deque(maxlen=LATEST_EVENTS)
+    earlier = {}
+    for event in (event for event in read_recent(path, FILE_BYTES) if event.kind != "step"):
+        if len(latest) == LATEST_EVENTS and latest[0].kind in {"serving", "interrupted", "rejoined"}:
+            earlier[latest[0].instance] = latest[0]
+        latest.append(event)
+    return [*earlier.values(), *latest]
 
 
 def append_events(path: str, events: Sequence[NodeEvent]) -> None:
