@@ -319,7 +319,7 @@ class Topology:
         names = [instance.name for cluster in self.clusters for instance in cluster.instances]
         if name is None and len(names) != 1:
             raise InputError("there are several instances", hint=f"name one of them: {', '.join(names)}")
-        name = name or names[0]
+        name = names[0] if name is None else name
         cluster = self.cluster_with_instance(name)
         return cluster, cluster.instance(name)
 
