@@ -41,6 +41,7 @@ from tuchanka.stacks.pacemaker.render import helpers, pcs_scripts
 from tuchanka.stacks.pacemaker.render.fencing import name_commit_fence
 from tuchanka.stacks.pacemaker.render.files import (
     COROSYNC_KEY,
+    DIED,
     LINK_MODE,
     QDEVICE_PRIORITY,
     QNETD_PRIORITY,
@@ -75,6 +76,7 @@ OF_HELPERS = (
     *(helpers.FOLDER, helpers.WATCH, helpers.POSTGRES_WATCH, helpers.RULES, helpers.INSTANCE_UNIT),
     *(f"{helpers.UNITS}/{name}" for name in (*helpers.SERVICES, "pacemaker.service.d/")),
 )
+OF_SYSTEMD = ChangeImpact("nothing", activation="systemctl daemon-reload")
 RELOAD_HELPERS = ChangeImpact("service", activation=helpers.IN_FORCE, guard=WITHOUT_MONITORS)
 RESTART_QNETD = ChangeImpact("qdevice", activation="systemctl daemon-reload; systemctl try-restart corosync-qnetd")
 QDEVICE_SCRIPT = Path(__file__).with_name("restart_qdevice.sh").read_text(encoding="utf-8")
@@ -86,20 +88,18 @@ USAGES = {
     ),
     **dict.fromkeys((*list_environments("corosync-qnetd"), QNETD_PRIORITY), RESTART_QNETD),
     **dict.fromkeys((*list_environments("corosync-qdevice"), QDEVICE_PRIORITY), RESTART_QDEVICE),
-    QNETD_RESTART: ChangeImpact("nothing", activation="systemctl daemon-reload"),
+    QNETD_RESTART: OF_SYSTEMD,
     LINK_MODE: ChangeImpact("stack", activation="", while_away=True),
     "/etc/corosync/": ChangeImpact("stack"),
     # sbd can't be restarted without corosync.
     **dict.fromkeys(list_environments("sbd"), ChangeImpact("stack", activation="", while_away=True, fences=True)),
-    f"{helpers.UNITS}/corosync.service.d/died.conf": ChangeImpact("nothing", activation="systemctl daemon-reload"),
-    f"{helpers.UNITS}/corosync.service.d/{LATE_ADDRESS}": ChangeImpact(
-        "nothing", activation="systemctl daemon-reload"
-    ),
+    DIED: OF_SYSTEMD,
+    f"{helpers.UNITS}/corosync.service.d/{LATE_ADDRESS}": OF_SYSTEMD,
     f"{helpers.UNITS}/corosync.service.d/": ChangeImpact("stack"),
     **dict.fromkeys(REJOIN_PATHS, ChangeImpact("nothing", activation=ACTIVATE_REJOIN)),
     **dict.fromkeys(ROLE_CHECK_PATHS, ChangeImpact("service", activation=RESTART_ROLE_CHECKS)),
     **dict.fromkeys(PAIR_PATHS, ChangeImpact("service", activation=RESTART_KEEPERS, lists_vips=True)),
-    **dict.fromkeys((*WITHDRAWAL_PATHS, *GUARD_PATHS), ChangeImpact("nothing", activation="systemctl daemon-reload")),
+    **dict.fromkeys((*WITHDRAWAL_PATHS, *GUARD_PATHS), OF_SYSTEMD),
     **dict.fromkeys(OF_HELPERS, RELOAD_HELPERS),
     helpers.SETTINGS: replace(RELOAD_HELPERS, lists_vips=True),
     NONLOCAL_BIND: ChangeImpact("nothing", activation=APPLY_NONLOCAL_BIND),

@@ -11,13 +11,12 @@ from dataclasses import replace
 from xml.etree.ElementTree import Element, SubElement
 
 from tuchanka.base.files import File
-from tuchanka.services.templating import fill
 from tuchanka.stacks.pacemaker.adopt.addresses import PLAIN
 from tuchanka.stacks.pacemaker.adopt.cib import PROMOTED, Cib, is_true, pairs, read_cib, seconds
 from tuchanka.stacks.pacemaker.adopt.corosync import read_corosync
 from tuchanka.stacks.pacemaker.adopt.installed import MARK
 from tuchanka.stacks.pacemaker.render import helpers
-from tuchanka.stacks.pacemaker.render.files import noticed_ms
+from tuchanka.stacks.pacemaker.render.files import DIED, render_died
 from tuchanka.stacks.pacemaker.timing.rules import least_fencing_ms
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.topology.failover import ALL
@@ -35,7 +34,6 @@ OF_COROSYNC = {
     "qdevice_timeout_ms": "quorum.device.timeout",
     "qdevice_sync_timeout_ms": "quorum.device.sync_timeout",
 }
-DIED = f"{helpers.UNITS}/corosync.service.d/died.conf"
 SAYS_FENCE = (2, 1, 9)
 """From this release on, Pacemaker calls the policy ``suicide`` ``fence``."""
 
@@ -52,8 +50,7 @@ def render_helpers(cluster: Cluster, timing: Timing) -> dict[str, File]:
     files = helpers.render_helper_files(cluster, timing, is_adopted=True)
     files[helpers.SETTINGS] = File(f"{files[helpers.SETTINGS].content}{MARK}\n")
     if cluster.witness:
-        wait_s = math.ceil(noticed_ms(timing) / 1000)
-        files[DIED] = File(fill("tuchanka.stacks.pacemaker.render", "corosync_died.j2", seconds=wait_s))
+        files[DIED] = render_died(timing)
     return files
 
 

@@ -8,15 +8,13 @@ from collections.abc import Mapping
 
 from tuchanka.base.files import File
 from tuchanka.node import crm
-from tuchanka.services.templating import fill
-from tuchanka.stacks.pacemaker.render.helpers import at_once
+from tuchanka.stacks.pacemaker.render.helpers import at_once, fill_template
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.topology.failover import IPMI_AGENTS, FencingDevice
 from tuchanka.topology.types import Cluster
 
 PROGRAMS = "/usr/lib/tuchanka/fencing"
 SECRETS = "/etc/tuchanka/fencing"
-COMMIT_AGENT = crm.COMMIT_AGENT
 AT_ONCE_SLACK_S = 5
 """How much longer than the watchdog's time Pacemaker lets an agent run that waits for it."""
 
@@ -84,15 +82,14 @@ def script(cluster: Cluster, timing: Timing) -> str:
         }
         for device in cluster.fencing.devices
     ]
-    return fill(
-        "tuchanka.stacks.pacemaker.render",
+    return fill_template(
         "pcs_fencing.sh.j2",
         cluster=cluster,
         devices=devices,
         timing=timing,
         at_once=timing.counts_at_once,
         commits={node.name: name_commit_fence(node.name) for node in cluster.nodes if cluster.fencing.commit_fence},
-        commit_agent=COMMIT_AGENT,
+        commit_agent=crm.COMMIT_AGENT,
     )
 
 
@@ -106,13 +103,8 @@ def fencing_files(cluster: Cluster, node: str) -> dict[str, File]:
     files: dict[str, File] = {}
     for device in _with_password(cluster, node):
         ((parameter, path),) = _password(device).items()
-        text = fill(
-            "tuchanka.stacks.pacemaker.render",
-            "fencing_ipmitool.sh.j2" if parameter == "ipmitool_path" else "fencing_password.sh.j2",
-            node=device.node,
-            file=_secret(device),
-        )
-        files[path] = File(text, mode=0o755)
+        template = "fencing_ipmitool.sh.j2" if parameter == "ipmitool_path" else "fencing_password.sh.j2"
+        files[path] = File(fill_template(template, node=device.node, file=_secret(device)), mode=0o755)
     return files
 
 

@@ -27,7 +27,6 @@ from tuchanka.services.monitor import has_monitor
 from tuchanka.services.node_package import render_program
 from tuchanka.services.recorder import render_recorder_files
 from tuchanka.services.replicas import render_watch
-from tuchanka.services.templating import fill
 from tuchanka.services.zabbix.names import jobs_section
 from tuchanka.services.zabbix.service import LOOK_PROGRAM, ZabbixAgents
 from tuchanka.stacks.common.daemons import render_daemons_files
@@ -41,6 +40,7 @@ from tuchanka.stacks.pacemaker.render.fencing import fencing_files
 from tuchanka.stacks.pacemaker.render.helpers import (
     STANDBYS,
     UNITS,
+    fill_template,
     is_told_primary,
     list_poolers,
     needs_failover_quorum,
@@ -60,6 +60,7 @@ from tuchanka.topology.types import Cluster, Topology
 
 COROSYNC_KEY = "/etc/corosync/authkey"
 COROSYNC_STATE = "/run/corosync"
+DIED = f"{UNITS}/corosync.service.d/died.conf"
 QDEVICE_PRIORITY = f"{UNITS}/corosync-qdevice.service.d/realtime.conf"
 QNETD_PRIORITY = f"{UNITS}/corosync-qnetd.service.d/realtime.conf"
 QNETD_RESTART = f"{UNITS}/corosync-qnetd.service.d/restart.conf"
@@ -118,11 +119,9 @@ def has_boot_unit(cluster: Cluster) -> bool:
 
 def command_files(cluster: Cluster, name: str) -> dict[str, File]:
     """Return path → file of a node's commands ``mon`` and ``restore``, with the latter's program and settings."""
-    package = "tuchanka.stacks.pacemaker.render"
-    node = cluster.node(name)
-    mon = fill(package, "node_mon.sh.j2", cluster=cluster)
-    restore = fill(package, "node_restore.sh.j2", cluster=cluster, node=node, program=PROGRAM)
-    starts = fill(package, "on_boot.service.j2", commands=COMMANDS) if has_boot_unit(cluster) else ""
+    mon = fill_template("node_mon.sh.j2", cluster=cluster)
+    restore = fill_template("node_restore.sh.j2", cluster=cluster, node=cluster.node(name), program=PROGRAM)
+    starts = fill_template("on_boot.service.j2", commands=COMMANDS) if has_boot_unit(cluster) else ""
     return {
         **({f"{UNITS}/{ON_BOOT}": File(starts)} if starts else {}),
         f"{COMMANDS}/mon": File(mon, mode=0o755),
@@ -188,18 +187,15 @@ def quorum_files(topology: Topology, cluster: Cluster, timing: Timing, node: str
     facts["is_delayed"] = topology.network.has_distance
     facts["links"] = len(list_addresses(cluster.nodes[0]))
     preferred = PairFiles("*").preferred if any(instance.is_pair for instance in cluster.instances) else ""
-    corosync = fill(
-        "tuchanka.stacks.pacemaker.render", "corosync.j2", state=COROSYNC_STATE, preferred=preferred, **facts
-    )
+    corosync = fill_template("corosync.j2", state=COROSYNC_STATE, preferred=preferred, **facts)
     files = {readiness.COROSYNC: File(corosync)}
     folder = f"[Service]\nRuntimeDirectory={COROSYNC_STATE.rpartition('/')[2]}\nRuntimeDirectoryPreserve=yes\n"
-    files["/etc/systemd/system/corosync.service.d/state.conf"] = File(folder)
+    files[f"{UNITS}/corosync.service.d/state.conf"] = File(folder)
     # Its own unit throws away what it says before it has a log, such as the name of a library that is missing.
-    files["/etc/systemd/system/corosync.service.d/stderr.conf"] = File("[Service]\nStandardError=journal\n")
-    died = fill("tuchanka.stacks.pacemaker.render", "corosync_died.j2", seconds=math.ceil(noticed_ms(timing) / 1000))
-    files["/etc/systemd/system/corosync.service.d/died.conf"] = File(died)
+    files[f"{UNITS}/corosync.service.d/stderr.conf"] = File("[Service]\nStandardError=journal\n")
+    files[DIED] = render_died(timing)
     if node:
-        files[f"/etc/systemd/system/corosync.service.d/{LATE_ADDRESS}"] = wait_for_address(cluster.node(node).address)
+        files[f"{UNITS}/corosync.service.d/{LATE_ADDRESS}"] = wait_for_address(cluster.node(node).address)
     if node and has_two_networks(cluster):
         files[LINK_MODE] = File(ACTIVE_SINCE_START)
         vips = [str(vip.address) for instance in cluster.instances for vip in instance.vips]
@@ -210,20 +206,21 @@ def quorum_files(topology: Topology, cluster: Cluster, timing: Timing, node: str
     if witness:
         bounds = {"least_ms": qdevice.HEARTBEAT_LEAST_MS, "most_ms": qdevice.longest_heartbeat_ms(timing)}
         bounds["has_heuristics"] = bool(preferred)
-        files[locate_environment(topology.family, "corosync-qdevice")] = File(
-            fill("tuchanka.stacks.pacemaker.render", "qdevice.j2", **bounds)
-        )
-        files[QDEVICE_PRIORITY] = File(fill("tuchanka.stacks.pacemaker.render", "realtime.j2"))
+        files[locate_environment(topology.family, "corosync-qdevice")] = File(fill_template("qdevice.j2", **bounds))
+        files[QDEVICE_PRIORITY] = File(fill_template("realtime.j2"))
     if cluster.fencing.watchdog:
-        sets = topology.environment.has_hardware or providers.kind(topology.provider).sets_watchdog
-        device = {
-            "watchdog": WATCHDOG,
-            "sets_watchdog": sets,
-            "node": node if topology.environment.has_hardware else "",
-        }
-        sbd = fill("tuchanka.stacks.pacemaker.render", "sbd.j2", timing=timing, **device)
+        has_hardware = topology.environment.has_hardware
+        sets = has_hardware or providers.kind(topology.provider).sets_watchdog
+        sbd = fill_template(
+            "sbd.j2", timing=timing, watchdog=WATCHDOG, sets_watchdog=sets, node=node if has_hardware else ""
+        )
         files[locate_environment(topology.family, "sbd")] = File(sbd)
     return files
+
+
+def render_died(timing: Timing) -> File:
+    """Return the drop-in ``DIED``, for a node whose Corosync has died."""
+    return File(fill_template("corosync_died.j2", seconds=math.ceil(noticed_ms(timing) / 1000)))
 
 
 def noticed_ms(timing: Timing) -> int:
@@ -235,13 +232,11 @@ def witness_files(topology: Topology) -> dict[str, File]:
     """Return path → file of the quorum device's server. In a lab it shares its processors with the nodes."""
     options = {"least_ms": qdevice.HEARTBEAT_LEAST_MS, "coefficient": qdevice.COEFFICIENT}
     files = {
-        locate_environment(topology.family, "corosync-qnetd"): File(
-            fill("tuchanka.stacks.pacemaker.render", "qnetd.j2", **options)
-        ),
+        locate_environment(topology.family, "corosync-qnetd"): File(fill_template("qnetd.j2", **options)),
         QNETD_RESTART: File(ALWAYS_RESTART),
     }
     if topology.environment.owns_machines:
-        files[QNETD_PRIORITY] = File(fill("tuchanka.stacks.pacemaker.render", "realtime.j2"))
+        files[QNETD_PRIORITY] = File(fill_template("realtime.j2"))
     return files
 
 

@@ -8,6 +8,7 @@ from importlib import resources
 
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import RUN_SERVER
+from tuchanka.services.templating import fill
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.topology.endpoint import can_follow_vip
 from tuchanka.topology.failover import Helpers
@@ -52,6 +53,11 @@ for unit in {" ".join(SERVICES)}; do
     test ! -e {UNITS}/$unit || ! systemctl is-active --quiet pacemaker || systemctl reload-or-restart $unit
 done"""
 """The script that puts changed files of the helpers in force while Pacemaker runs."""
+
+
+def fill_template(template: str, **values: object) -> str:
+    """Return the text of one of this package's templates."""
+    return fill("tuchanka.stacks.pacemaker.render", template, **values)
 
 
 def name_agent(helpers: Helpers) -> str:

@@ -3,20 +3,12 @@
 import math
 
 from tuchanka.base.files import File
+from tuchanka.node.crm import COMMIT_AGENT
 from tuchanka.node.pair.lease import TABLE, derive_lease_ms
 from tuchanka.node.pair.own_vote import STEP_ASIDE
-from tuchanka.node.pair.settings import (
-    KEPT,
-    PROGRAM,
-    RUN,
-    SETTINGS,
-    Settings,
-    find_settings_file,
-    write_settings,
-)
+from tuchanka.node.pair.settings import KEPT, PROGRAM, RUN, SETTINGS, Settings, find_settings_file, write_settings
 from tuchanka.postgres.config import synchronous_standby_names
 from tuchanka.services.node_package import read_node_file, render_program, render_restart
-from tuchanka.stacks.pacemaker.render.fencing import COMMIT_AGENT
 from tuchanka.stacks.pacemaker.render.helpers import FOLDER, SBIN, UNITS, text
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.topology.instance import Instance

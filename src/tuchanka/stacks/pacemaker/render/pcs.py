@@ -12,16 +12,14 @@ its node.
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.node.links.settings import CUT_OFF_ATTRIBUTE
 from tuchanka.node.proxy.names import ProxyNames
-from tuchanka.services.templating import fill
 from tuchanka.stacks.pacemaker.render import fencing
-from tuchanka.stacks.pacemaker.render.helpers import name_agent
+from tuchanka.stacks.pacemaker.render.helpers import fill_template, name_agent
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import find_client_subnet, has_two_networks
 from tuchanka.topology.types import Cluster, Topology
 
-PACKAGE = "tuchanka.stacks.pacemaker.render"
 PREFERENCE = 500
 """More than the difference of the scores (1001 of a primary, 690 or more of a standby that streams) and the
 stickiness of the primary and its VIP; so little that a score below 0 stays below 0."""
@@ -33,8 +31,7 @@ def failback_lines(cluster: Cluster, instance: Instance, timing: Timing) -> str:
     """Return the pcs commands that move the primary back to its preferred node; empty if off, or with plain PAF."""
     if instance.failback != "automatic" or timing.helpers.stock:
         return ""
-    return fill(
-        PACKAGE,
+    return fill_template(
         "pcs_failback.sh.j2",
         instance=instance,
         others=[node.name for node in cluster.nodes if node.name != instance.home],
@@ -47,8 +44,7 @@ def failback_lines(cluster: Cluster, instance: Instance, timing: Timing) -> str:
 def instance_scripts(topology: Topology, cluster: Cluster, timing: Timing) -> dict[str, str]:
     """Return instance → the script that makes its resources and constraints."""
     return {
-        instance.name: fill(
-            PACKAGE,
+        instance.name: fill_template(
             "pcs_instance.sh.j2",
             cluster=cluster,
             instance=instance,
@@ -70,7 +66,7 @@ def instance_scripts(topology: Topology, cluster: Cluster, timing: Timing) -> di
 def scripts(topology: Topology, cluster: Cluster) -> dict[str, str]:
     """Return script name → text of a cluster, in the order in which they are to be run."""
     timing = timing_of(topology, cluster)
-    numbered = {"00-cluster.sh": fill(PACKAGE, "pcs_cluster.sh.j2", cluster=cluster, timing=timing)}
+    numbered = {"00-cluster.sh": fill_template("pcs_cluster.sh.j2", cluster=cluster, timing=timing)}
     if cluster.fencing.device or cluster.fencing.commit_fence:
         numbered["00-fencing.sh"] = fencing.script(cluster, timing)
     for number, (name, text) in enumerate(instance_scripts(topology, cluster, timing).items(), 1):
