@@ -40,6 +40,7 @@ VIP_UP_S = 0.2
 """PAF's notification after the promotion, then starting the VIP and announcing it."""
 FIRST_WRITE_S = 0.1
 """A client that reconnects at once and writes ten times a second."""
+FIRST_WRITE = Phase("first write", FIRST_WRITE_S, "measured time of a client that reconnects immediately")
 
 STATUS_S = 10.0
 """A standby that receives nothing says nothing for so long: the default of wal_receiver_status_interval."""
@@ -162,7 +163,7 @@ def _list_failover_phases(timing: Timing, *, device: bool, silent: bool = True) 
             "measured time for Pacemaker's scheduling, the election among the standbys, and the promotion",
         ),
         Phase("VIP up", VIP_UP_S, "measured time to start the virtual IP address"),
-        Phase("first write", FIRST_WRITE_S, "measured time of a client that reconnects immediately"),
+        FIRST_WRITE,
     )
 
 
@@ -184,9 +185,6 @@ def _predict_fencing(timing: Timing, *, device: bool) -> tuple[float, str]:
 def predict_fencing_request_s(timing: Timing) -> float:
     """Return the seconds until Pacemaker's DC requests a fencing; with ``stock``, no daemon ends its sleeps."""
     return SLEEPS_S if timing.helpers.stock else REQUEST_S
-
-
-FIRST_WRITE = Phase("first write", FIRST_WRITE_S, "measured time of a client that reconnects immediately")
 
 
 def _predict_failover(timing: Timing) -> tuple[Phase, ...]:
@@ -300,18 +298,13 @@ def _predict_fencing_after_stop(timing: Timing, fails_s: float, rule: str) -> tu
     """
     detected, decided, fenced, *rest = _list_failover_phases(timing, device=timing.fencing.device, silent=False)
     stop_failed_s = timing.monitor_primary_s / 2 + NOTICED_S + fails_s
+    why = f"half of the monitor's interval of {timing.monitor_primary_s} s, {rule}"
     if timing.fencing.device:
-        why = f"half of the monitor's interval of {timing.monitor_primary_s} s, {rule}"
         return (replace(detected, seconds=stop_failed_s, rule=why), fenced, *rest)
     detected_s = stop_failed_s + timing.reset_ms / 1000 - SBD_LOOP_S / 2 + detected.seconds
     remaining_s = stop_failed_s + timing.stonith_watchdog_timeout_ms / 1000 - detected_s - decided.seconds
     return (
-        replace(
-            detected,
-            seconds=detected_s,
-            rule=f"half of the monitor's interval of {timing.monitor_primary_s} s, {rule}, "
-            f"then {timing.watchdog_term}; then the {detected.rule}",
-        ),
+        replace(detected, seconds=detected_s, rule=f"{why}, then {timing.watchdog_term}; then the {detected.rule}"),
         decided,
         replace(
             fenced,
@@ -358,7 +351,7 @@ def _predict_hung_pacemakerd(timing: Timing) -> tuple[Phase, ...]:
 
     Without that daemon (``helpers.stock``), sbd resets the node.
     """
-    return _predict_reset_by_sbd(timing) if timing.helpers.stock else _predict_no_outage(timing)
+    return _predict_reset_by_sbd(timing) if timing.helpers.stock else ()
 
 
 def _predict_killed_pacemakerd(timing: Timing) -> tuple[Phase, ...]:
@@ -367,7 +360,7 @@ def _predict_killed_pacemakerd(timing: Timing) -> tuple[Phase, ...]:
     It always does with tuchanka's shorter restart delay, which plain Pacemaker (``helpers.stock``) lacks.
     """
     if not timing.helpers.stock or timing.watchdog_s >= SYSTEMD_S + SBD_BELIEVES * SBD_LOOP_S:
-        return _predict_no_outage(timing)
+        return ()
     rule = f"SBD_WATCHDOG_TIMEOUT {timing.watchdog_s} s, which expires before sbd accepts the restarted pacemakerd"
     return _predict_watchdog_reset(timing.watchdog_s, rule, timing)
 

@@ -11,6 +11,8 @@ from tuchanka.stacks.pacemaker.timing.predict import SBD_LOOP_S, SLACK_S, safety
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.topology.prediction import RuleResult
 
+Rule = Callable[[Timing], RuleResult]
+
 AID_S = 5
 """What first aid needs of a monitor's timeout beside the time it waits for an answer."""
 
@@ -157,19 +159,6 @@ def promotion_outlasts_a_fetch(timing: Timing) -> RuleResult:
     )
 
 
-ARCHIVE_RULES: tuple[Callable[[Timing], RuleResult], ...] = (promotion_outlasts_a_fetch,)
-OPERATIONS: tuple[Callable[[Timing], RuleResult], ...] = (
-    monitors_differ,
-    first_aid_fits_in_the_monitor,
-    storage_fits_in_the_monitor,
-    demote_includes_a_stop,
-    frozen_postgres_is_stopped,
-    silent_standby_is_dropped,
-    standby_tries_again,
-    *ARCHIVE_RULES,
-)
-
-
 LEVELS = "clusters.CLUSTER.fencing.levels"
 """The key of a rule that isn't about a timeout."""
 
@@ -185,22 +174,24 @@ def rules(timing: Timing) -> tuple[RuleResult, ...]:
     return tuple(rule(timing) for rule in asked(timing))
 
 
-def asked(timing: Timing) -> tuple[Callable[[Timing], RuleResult], ...]:
+def asked(timing: Timing) -> tuple[Rule, ...]:
     """Return the functions that check the timing rules which apply to this cluster.
 
     Rules about a feature that it lacks are left out, as are those about tuchanka's resource agent under plain PAF
     (``helpers.stock``). SUSE's rules apply only to the profile ``cautious``.
     """
-    without = () if timing.quorum_device else QUORUM_DEVICE_RULES
-    without = without if timing.fencing.watchdog else (*without, *WATCHDOG_RULES)
-    without = without if timing.fencing.device and timing.fencing.watchdog else (*without, *LEVEL_RULES)
-    if timing.helpers.stock:
-        without = (*without, first_aid_fits_in_the_monitor, storage_fits_in_the_monitor)
-    without = without if timing.archive else (*without, *ARCHIVE_RULES)
-    without = without if timing.synchronous else (*without, silent_standby_is_dropped)
-    without = without if timing.has_pairs else (*without, *PAIR_RULES)
-    promised = SUSE_RULES if timing.profile == "cautious" else ()
-    return tuple(rule for rule in (*RULES, *promised) if rule not in without)
+    applies: dict[tuple[Rule, ...], bool] = {
+        QUORUM_DEVICE_RULES: timing.quorum_device,
+        WATCHDOG_RULES: timing.fencing.watchdog,
+        PAIR_RULES: timing.has_pairs,
+        SUSE_RULES: timing.profile == "cautious",
+        (device_before_watchdog,): timing.fencing.device and timing.fencing.watchdog,
+        (first_aid_fits_in_the_monitor, storage_fits_in_the_monitor): not timing.helpers.stock,
+        (promotion_outlasts_a_fetch,): timing.archive,
+        (silent_standby_is_dropped,): timing.synchronous,
+    }
+    without = {rule for group, is_asked in applies.items() if not is_asked for rule in group}
+    return tuple(rule for rule in (*RULES, *SUSE_RULES) if rule not in without)
 
 
 def least_fencing_ms(timing: Timing) -> int:
@@ -473,9 +464,9 @@ def device_before_watchdog(timing: Timing) -> RuleResult:
     )
 
 
-PAIR_RULES: tuple[Callable[[Timing], RuleResult], ...] = (one_way_link_goes_down_in_time, vote_outlasts_a_one_way_cut)
+PAIR_RULES: tuple[Rule, ...] = (one_way_link_goes_down_in_time, vote_outlasts_a_one_way_cut)
 """A violation can cost the service but no commit, so the lint only warns, and ``apply`` may pass through it."""
-RULES: tuple[Callable[[Timing], RuleResult], ...] = (
+RULES: tuple[Rule, ...] = (
     consensus_over_token,
     quorum_device_decides_in_time,
     stale_vote_expires_in_time,
@@ -487,9 +478,16 @@ RULES: tuple[Callable[[Timing], RuleResult], ...] = (
     frozen_stack_is_reset_in_time,
     first_election_hears_a_peer,
     device_before_watchdog,
-    *OPERATIONS,
+    monitors_differ,
+    first_aid_fits_in_the_monitor,
+    storage_fits_in_the_monitor,
+    demote_includes_a_stop,
+    frozen_postgres_is_stopped,
+    silent_standby_is_dropped,
+    standby_tries_again,
+    promotion_outlasts_a_fetch,
 )
-WATCHDOG_RULES: tuple[Callable[[Timing], RuleResult], ...] = (
+WATCHDOG_RULES: tuple[Rule, ...] = (
     sbd_trusts_the_quorum,
     fencing_outlasts_the_watchdog,
     safety_margin,
@@ -498,11 +496,10 @@ WATCHDOG_RULES: tuple[Callable[[Timing], RuleResult], ...] = (
     suse_fencing,
     suse_watchdog,
 )
-LEVEL_RULES: tuple[Callable[[Timing], RuleResult], ...] = (device_before_watchdog,)
-QUORUM_DEVICE_RULES: tuple[Callable[[Timing], RuleResult], ...] = (
+QUORUM_DEVICE_RULES: tuple[Rule, ...] = (
     quorum_device_decides_in_time,
     stale_vote_expires_in_time,
     sbd_trusts_the_quorum,
     suse_watchdog,
 )
-SUSE_RULES: tuple[Callable[[Timing], RuleResult], ...] = (suse_fencing, suse_watchdog)
+SUSE_RULES: tuple[Rule, ...] = (suse_fencing, suse_watchdog)

@@ -184,17 +184,12 @@ class Timing:
         tuchanka's resource agent ends a hung action itself, and gets more time, because a monitor that is late on a
         busy machine would have a working server recovered.
         """
-        plain = {
-            "promote": self.promote_timeout_s,
-            "demote": self.demote_timeout_s,
-            "monitor": self.monitor_timeout_s,
+        plain, busy = {
+            "promote": (self.promote_timeout_s, REPLAY_BUSY * self.busy_timeout_s),
+            "demote": (self.demote_timeout_s, self.busy_timeout_s),
+            "monitor": (self.monitor_timeout_s, MONITOR_BUSY * self.monitor_timeout_s),
         }[action]
-        busy = {
-            "promote": max(plain, REPLAY_BUSY * self.busy_timeout_s),
-            "demote": max(plain, self.busy_timeout_s),
-            "monitor": MONITOR_BUSY * plain,
-        }[action]
-        return plain if self.helpers.stock else busy
+        return plain if self.helpers.stock else max(plain, busy)
 
     @property
     def device_forgiven_s(self) -> int:
