@@ -1,15 +1,16 @@
 """The stack before it runs: see ``contract.blueprint``."""
 
+import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, replace
 
 from tuchanka.cluster.contract.blueprint import Blueprint
 from tuchanka.node.pair.lease import derive_lease_ms
 from tuchanka.stacks.pacemaker import lint
-from tuchanka.stacks.pacemaker.client_timeout import derive_client_timeout
 from tuchanka.stacks.pacemaker.render.fencing import password_files
 from tuchanka.stacks.pacemaker.timing import qdevice
 from tuchanka.stacks.pacemaker.timing.derive import KEYS, derive, timing_of, without_failover
+from tuchanka.stacks.pacemaker.timing.one_way import compute_membership_skew_ms
 from tuchanka.stacks.pacemaker.timing.predict import (
     SLACK_S,
     fenced_when_paused_s,
@@ -18,10 +19,10 @@ from tuchanka.stacks.pacemaker.timing.predict import (
     predict_power_off,
     safety_margin_s,
 )
-from tuchanka.stacks.pacemaker.timing.rules import rules
+from tuchanka.stacks.pacemaker.timing.rules import frozen_lives_ms, rules
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.topology.failover import STOCK
-from tuchanka.topology.prediction import Reaction, TimingSheet
+from tuchanka.topology.prediction import ClientTimeout, Reaction, TimingSheet
 from tuchanka.topology.types import Cluster, Topology
 
 
@@ -31,7 +32,6 @@ class PacemakerBlueprint:
     lint_votes = staticmethod(lint.lint_votes)
     lint_instances = staticmethod(lint.lint_instances)
     lint_timeouts = staticmethod(lint.lint_timeouts)
-    derive_client_timeout = staticmethod(derive_client_timeout)
     fencing_files = staticmethod(password_files)
 
     def make_timing_sheets(
@@ -65,6 +65,23 @@ class PacemakerBlueprint:
                     **({"lost_standby_blocks_s": predict_lost_standby_s(timing)} if timing.has_pairs else {}),
                 },
             )
+
+    def derive_client_timeout(self, topology: Topology, cluster: Cluster) -> ClientTimeout:
+        """Return the longest time from a fault to the reset of a primary that is being replaced.
+
+        A client must wait that long for a commit before it cancels. Neither the commit fence nor a fencing device
+        shortens that time: the first leaves the old primary running, and the second may not answer.
+        """
+        timing = timing_of(topology, cluster)
+        are_held = {instance.is_pair for instance in cluster.instances if instance.synchronous} == {True}
+        if not timing.fencing.watchdog:
+            reason = "without a watchdog, a cut-off primary may run until a fencing device answers"
+            return ClientTimeout(None, reason, are_held)
+        # After a cut in one direction, the primary's node may form its membership later than its peer.
+        membership_ms = timing.token_ms + timing.consensus_ms + compute_membership_skew_ms(timing)
+        reset_ms = max(membership_ms + timing.decision_ms + timing.reset_ms, frozen_lives_ms(timing))
+        seconds = math.ceil(reset_ms / 1000 + SLACK_S)
+        return ClientTimeout(seconds, "by then, the watchdog has reset a cut-off primary", are_held)
 
     def timeouts(self, topology: Topology) -> Mapping[str, int]:
         """Return each key of ``[timing]`` with its effective value for a cluster with a quorum device."""

@@ -14,16 +14,18 @@ from tuchanka.cluster.logical_slots import wait_for_node_slots
 from tuchanka.cluster.promotability import find_promotion_obstacles
 from tuchanka.cluster.proxies import pause_clients
 from tuchanka.cluster.unknowns import find_start_unknowns, observe_until_known
+from tuchanka.machines.base import Node
 from tuchanka.node.postgres.controldata import lsn
 from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.checkpoint import checkpoint
+from tuchanka.services.base import PATRONI_CA
 from tuchanka.services.proxy.service import is_pooled
 from tuchanka.stacks.common.server_progress import ServerProgress, watch_servers
 from tuchanka.stacks.patroni.api import CHECK_DCS
+from tuchanka.stacks.patroni.names import SECRETS, InstanceNames
 from tuchanka.stacks.patroni.operate import observe, patronictl, start_on, stop, wait_healthy
 from tuchanka.stacks.patroni.restarting import restart_patroni
 from tuchanka.stacks.patroni.state import PatroniState
-from tuchanka.stacks.patroni.switchover_request import request_switchover
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster
 
@@ -31,6 +33,20 @@ MOVED_S = 60.0
 """Without progress of a server."""
 UNKNOWN = "status unknown"
 """Patroni's answer to a switchover that takes longer than two of its loops, and goes on."""
+# Source: Patroni, "Patroni REST API": POST /switchover.
+REQUEST = """
+import base64, http.client, json, os, ssl, sys
+config, authority, place, leader, candidate = sys.argv[1:]
+connection = http.client.HTTPConnection(place)
+if "\\n  certfile:" in open(config).read():
+    connection = http.client.HTTPSConnection(place, context=ssl.create_default_context(cafile=authority))
+login = base64.b64encode("{PATRONI_RESTAPI_USERNAME}:{PATRONI_RESTAPI_PASSWORD}".format_map(os.environ).encode())
+body = json.dumps({"leader": leader, "candidate": candidate}).encode()
+connection.request("POST", "/switchover", body, {"Authorization": b"Basic " + login})
+response = connection.getresponse()
+print(response.status, response.read().decode())
+"""
+WITH_SECRETS = f'set -a; . {SECRETS}; exec python3 -ISBc "$@"'
 
 
 def choose(state: PatroniState, instance: Instance, to: str | None) -> Switch:
@@ -130,7 +146,7 @@ async def _move_primary(deployment: Deployment, cluster: Cluster, switch: Switch
     words = ("--leader", leader, "--candidate", candidate, "--force")
     try:
         if is_pooled(instance) and not instance.found:
-            work = request_switchover(deployment.machine(switch.source), cluster, instance, candidate)
+            work = _request_switchover(deployment.machine(switch.source), cluster, instance, candidate)
             await watch_servers(deployment, [instance], work, what=f"Patroni's switchover of {instance.name}")
         else:
             await _ask_patroni(deployment, switch.target, instance, "switchover", *words)
@@ -139,6 +155,22 @@ async def _move_primary(deployment: Deployment, cluster: Cluster, switch: Switch
             raise
     note("waiting for the new primary")
     await wait_for_promotion(deployment, cluster, instance, switch.target, MOVED_S)
+
+
+async def _request_switchover(primary: Node, cluster: Cluster, instance: Instance, candidate: str) -> None:
+    """Ask Patroni's REST API on ``primary`` to switch over to ``candidate``; return when the leader key has moved.
+
+    The start of patronictl would keep paused clients waiting.
+    Raises ``CommandFailed`` if Patroni does not answer, and ``DeploymentError`` with its reason if it refuses.
+    """
+    names = InstanceNames(instance)
+    place = f"{cluster.node(primary.name).address}:{names.api_port}"
+    argv = ["sh", "-c", WITH_SECRETS, "switchover", REQUEST, names.config, PATRONI_CA, place, primary.name, candidate]
+    status, _, reason = (await primary.run(argv, timeout=UNLIMITED_S)).stdout.strip().partition(" ")
+    if status != "200":
+        hint = f"run 'tuchanka logs {primary.name}' to find the cause"
+        what = f"Patroni refused the switchover: {reason}"
+        raise DeploymentError(what, where=instance.name, hint=hint, code="patroni-refused")
 
 
 async def wait_for_promotion(
