@@ -277,10 +277,8 @@ async def compare(deployment: Deployment, cluster: Cluster, found: Topology) -> 
     """
     timing, machines = timing_of(deployment.topology, cluster), deployment.nodes(cluster)
     inspections = await together(*(_inspect_node(machine, cluster, timing) for machine in machines))
-    views, live = (
-        dict(zip((machine.name for machine in machines), inspections, strict=True)),
-        await _read_cib(machines[0]),
-    )
+    views = {machine.name: view for machine, view in zip(machines, inspections, strict=True)}
+    live = await _read_cib(machines[0])
     written = next(fromstring(live).iter("configuration"))  # noqa: S314 - Pacemaker wrote it
     live_cib, wanted = read_cib(written), editing.render_helpers(cluster, timing)
     refusals = [
@@ -297,11 +295,8 @@ async def compare(deployment: Deployment, cluster: Cluster, found: Topology) -> 
             machines[0], change
         )
         run = partial(_write_cib, deployment, cluster, timing, wait_ms)
-        of_cib.append(
-            Adjustment("share", cluster.name, "CIB", "nothing", change.lines, run, "change the CIB", "shared")
-        )
-        if change.exchanged:
-            of_cib[0] = replace(of_cib[0], consequence="maintenance")
+        step = Adjustment("share", cluster.name, "CIB", "nothing", change.lines, run, "change the CIB", "shared")
+        of_cib.append(replace(step, consequence="maintenance") if change.exchanged else step)
 
     is_in_use = any(database.primitive.get("provider") == "tuchanka" for database in live_cib.databases)
     of_helpers = [

@@ -42,6 +42,15 @@ def is_promotable(resource: Element) -> bool:
     return resource.tag == "master" or is_true(pairs(resource, "meta_attributes").get("promotable", ""))
 
 
+def find_operation(primitive: Element, name: str, *, promoted: bool) -> Element | None:
+    """Return a resource's first operation of this name; a monitor must recur, be enabled, and have the role."""
+    for op in primitive.iterfind(f"operations/op[@name='{name}']"):
+        recurs = seconds(op.get("interval")) and is_true(op.get("enabled", "1"))
+        if name != "monitor" or (recurs and (op.get("role") in PROMOTED) == promoted):
+            return op
+    return None
+
+
 def resolve_references(configuration: Element) -> Element:
     """Return a copy in which each ``id-ref`` and each template is replaced with what it stands for."""
     root = deepcopy(configuration)
@@ -162,12 +171,9 @@ class Cib:
     def operation(self, primitive: Element, name: str, *, promoted: bool = False) -> tuple[float, float]:
         """Return the interval of an operation (0: it doesn't recur), and its timeout."""
         usual = seconds(pairs(self.root, "op_defaults/meta_attributes").get("timeout")) or 20
-        for op in primitive.iterfind(f"operations/op[@name='{name}']"):
-            interval = seconds(op.get("interval"))
-            monitors = interval and (op.get("role") in PROMOTED) == promoted and is_true(op.get("enabled", "1"))
-            if name != "monitor" or monitors:
-                return interval, seconds(op.get("timeout")) or usual
-        return 0, usual
+        if (op := find_operation(primitive, name, promoted=promoted)) is None:
+            return 0, usual
+        return seconds(op.get("interval")), seconds(op.get("timeout")) or usual
 
     def list_operations(self, primitive: Element) -> list[dict[str, str]]:
         """Return the options of each enabled operation with the defaults, which also hold for unlisted actions."""

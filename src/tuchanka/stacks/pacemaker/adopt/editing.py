@@ -12,7 +12,7 @@ from xml.etree.ElementTree import Element, SubElement
 
 from tuchanka.base.files import File
 from tuchanka.stacks.pacemaker.adopt.addresses import PLAIN
-from tuchanka.stacks.pacemaker.adopt.cib import PROMOTED, Cib, is_true, pairs, read_cib, seconds
+from tuchanka.stacks.pacemaker.adopt.cib import PROMOTED, Cib, find_operation, pairs, read_cib, seconds
 from tuchanka.stacks.pacemaker.adopt.corosync import read_corosync
 from tuchanka.stacks.pacemaker.adopt.installed import MARK
 from tuchanka.stacks.pacemaker.render import helpers
@@ -88,11 +88,8 @@ def find_refusals(
 
 def find_shared_definitions(configuration: Element, cluster: Cluster) -> Iterator[tuple[str, str]]:
     """Yield (problem, hint) for each instance or VIP that can't be edited alone, as its CIB definition is shared."""
-    ours = {
-        name
-        for resource in list_paf_instances(cluster)
-        for name in (resource.resource, *(v.resource for v in resource.vips))
-    }
+    instances = list_paf_instances(cluster)
+    ours = {instance.resource for instance in instances} | {vip.resource for each in instances for vip in each.vips}
     referred = {element.get("id-ref") for element in configuration.iterfind(".//*[@id-ref]")}
     for primitive in (resource for resource in configuration.iter("primitive") if resource.get("id") in ours):
         shares = any(part.get("id-ref") or part.get("id", "") in referred for part in primitive.iter())
@@ -171,12 +168,7 @@ def _set_operation(
     """
     if tuple(map(math.ceil, cib.operation(primitive, name, promoted=promoted))) == (interval_s, timeout_s):
         return
-
-    def is_meant(operation: Element) -> bool:
-        recurs = seconds(operation.get("interval")) and is_true(operation.get("enabled", "1"))
-        return name != "monitor" or bool(recurs and (operation.get("role") in PROMOTED) == promoted)
-
-    operation = next(filter(is_meant, primitive.iterfind(f"operations/op[@name='{name}']")), None)
+    operation = find_operation(primitive, name, promoted=promoted)
     if operation is None:
         operations = primitive.find("operations")
         operations = SubElement(primitive, "operations") if operations is None else operations

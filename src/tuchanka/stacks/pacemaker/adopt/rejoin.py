@@ -86,10 +86,8 @@ class AdoptedRestorer(RemoteRestorer):
 
     async def clean_up(self, kept: KeptInstance) -> None:
         """Remove the agent's lock file, the ban and the failures."""
-        contact, instance = (
-            await control.find_contact(self.deployment, self.cluster),
-            self.cluster.instance(kept.name),
-        )
+        contact = await control.find_contact(self.deployment, self.cluster)
+        instance = self.cluster.instance(kept.name)
         tools = Tools(contact.machine, self.cluster)
         if has_lock_file(instance) and kept in self._find_broken(contact.state):
             directory = await tools.read_parameter(instance, "tmpdir", "/var/lib/pgsql/tmp")

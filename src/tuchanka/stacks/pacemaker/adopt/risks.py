@@ -142,9 +142,8 @@ def _check_database_resource(account: Account, cib: Cib, database: Database) -> 
     primary, answer = leading(account, name)
     streaming = {standby.lower() for standby in answer.get("standbys", ())}
     for member in account.members if answer.get("primary") else ():
-        if member.name != primary and member.host and member.host.server(name):
-            if member.known_as.lower() in streaming:
-                continue
+        is_standby = member.name != primary and member.host and member.host.server(name)
+        if is_standby and member.known_as.lower() not in streaming:
             what = f"no standby of {name} streams as {member.known_as}, so {member.name} is never promoted"
             yield report_risk(
                 what, f"make the standby stream with application_name={member.known_as} in primary_conninfo"

@@ -46,11 +46,8 @@ async def _with_followers(deployment: Deployment, cluster: Cluster, state: Pacem
 
 def _without_switched(instance: Instance) -> Instance:
     """Return an instance as asynchronous if its agent keeps commits from waiting for a lost standby."""
-    return (
-        replace(instance, synchronous=None)
-        if instance.found and instance.found.replication == "switched"
-        else instance
-    )
+    is_switched = instance.found and instance.found.replication == "switched"
+    return replace(instance, synchronous=None) if is_switched else instance
 
 
 class AdoptedPacemaker(Pacemaker):
