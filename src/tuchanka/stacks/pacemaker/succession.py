@@ -27,7 +27,7 @@ from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.operate.control import START_S, join_node, start_units, stop_node, stop_units
 from tuchanka.stacks.pacemaker.operate.members import QDEVICE, RELOAD
 from tuchanka.stacks.pacemaker.operate.reconfigure import flush_configuration
-from tuchanka.stacks.pacemaker.operate.setup import enroll_nodes, revoke_earlier_certificates
+from tuchanka.stacks.pacemaker.operate.setup import enroll_nodes, find_witness, revoke_earlier_certificates
 from tuchanka.stacks.pacemaker.restore import bring_up, cold_start
 from tuchanka.stacks.pacemaker.restore.needs import need_of
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
@@ -51,18 +51,12 @@ async def revive(deployment: Deployment, cluster: Cluster, away: Collection[str]
     """Start the cluster if it has stopped, and repair its failed standbys, without the unreachable nodes ``away``."""
     state = await observe(deployment, cluster)
     if need_of(state, "up") != "time" and all(node.name in away for node in state.nodes if node.silent):
-        await _start_cold(deployment, cluster, away, progress)
+        cold = await cold_start.plan(deployment, cluster, away)
+        cold.refuse_doubts(cluster.name)
+        await cold_start.carry_out(deployment, cluster, cold, progress)
     state = await bring_up.settle(deployment, cluster, progress)
     await bring_up.restore_all(deployment, cluster, state, progress, away=away)
     await bring_up.forget_failures(deployment, cluster)
-
-
-async def _start_cold(deployment: Deployment, cluster: Cluster, away: Collection[str], progress: Progress) -> None:
-    """Start a stopped cluster from its best copies, without the nodes ``away``; raise if the best is in doubt."""
-    cold = await cold_start.plan(deployment, cluster, away)
-    for ranking in cold.rankings.values():
-        ranking.refuse_doubt(cluster.name)
-    await cold_start.carry_out(deployment, cluster, cold, progress)
 
 
 async def start_copy(deployment: Deployment, instance: Instance, node: str, primary: str, note: Note) -> None:
@@ -123,9 +117,9 @@ async def exchange_voter(
     deployment: Deployment, cluster: Cluster, new: str, old: Sequence[str], progress: Progress
 ) -> None:
     """Load Corosync's node list with the node ``new``, and revoke the replaced nodes' access to the quorum device."""
-    topology, nodes = deployment.topology, deployment.nodes(cluster)
+    nodes = deployment.nodes(cluster)
     by = next(node for node in nodes if node.name != new)
-    witness = deployment.machine(topology.witness.name) if cluster.witness and topology.witness else None
+    witness = find_witness(deployment, cluster)
     with progress.step("regroup", cluster.name):
         if witness:
             await enroll_nodes(witness, nodes, cluster)

@@ -208,10 +208,8 @@ async def contact_for_standby(deployment: Deployment, cluster: Cluster, node: st
         DeploymentError: the cluster runs nowhere.
     """
     contact = await find_contact(deployment, cluster)
-    why = (
-        "" if contact.state.node(node).standby else switchover.standby_refusal(contact.state, node, cluster.instances)
-    )
-    if why:
+    is_in_standby = contact.state.node(node).standby
+    if not is_in_standby and (why := switchover.standby_refusal(contact.state, node, cluster.instances)):
         hint = f"'tuchanka exec {contact.machine.name} -- pcs node standby {node}' overrides this check"
         raise SwitchoverRefused(why, where=node, hint=hint)
     return contact
@@ -259,13 +257,8 @@ async def set_maintenance(
         await by.machine.run(["pcs", "property", "set", f"maintenance-mode={str(wanted == 'on').lower()}"])
     if wanted == "off":
         return await wait_healthy(deployment, cluster, note=note)
-    return await wait_for(
-        deployment,
-        cluster,
-        lambda seen: "" if seen.maintenance else "not yet",
-        f"{cluster.name} in maintenance",
-        note,
-    )
+    what = f"{cluster.name} in maintenance"
+    return await wait_for(deployment, cluster, lambda seen: "" if seen.maintenance else "not yet", what, note)
 
 
 def _find_stopped_proxy_vip(state: PacemakerState) -> str:
@@ -281,8 +274,7 @@ def left_on(state: PacemakerState, node: str) -> str:
         copy = instance.copy(node)
         if copy is not None and copy.role != "stopped":
             return f"{instance.name} is {copy.role} on {node}"
-        primary = instance.writable_primary
-        if primary is None:
+        if instance.writable_primary is None:
             return f"{instance.name} has no primary that accepts writes"
     for vip in state.vips:
         if node in vip.nodes:

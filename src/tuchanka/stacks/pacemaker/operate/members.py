@@ -30,6 +30,7 @@ from tuchanka.stacks.pacemaker.operate.setup import (
     enroll_nodes,
     enroll_strangers,
     find_strangers,
+    find_witness,
     has_certificates,
     install_qnetd,
     revoke_earlier_certificates,
@@ -131,13 +132,12 @@ async def is_witness_trusted(deployment: Deployment, cluster: Cluster) -> bool:
 
 async def admit(deployment: Deployment, cluster: Cluster, machine: str) -> None:
     """Enroll the nodes that lack the witness's certificate; if ``machine`` is the witness, also reconnect them."""
-    if cluster.witness and deployment.topology.witness:
-        witness = deployment.machine(deployment.topology.witness.name)
+    if witness := find_witness(deployment, cluster):
         if machine == witness.name and not await has_certificates(witness):
             await witness.run(["systemctl", "stop", QNETD])
             await install_qnetd(witness, anew=True)
         await enroll_strangers(witness, deployment.nodes(cluster), cluster)
-        for node in deployment.nodes(cluster) if machine == deployment.topology.witness.name else ():
+        for node in deployment.nodes(cluster) if machine == witness.name else ():
             await node.run(["systemctl", "try-restart", QDEVICE], timeout=START_S)
 
 

@@ -20,14 +20,8 @@ PCS_WAIT_S = 7 * 86400
 async def restart(deployment: Deployment, cluster: Cluster, instance: Instance, node: str | None) -> None:
     """Have Pacemaker restart the instance, on one node or on all; wait until it has."""
     by = await control.find_contact(deployment, cluster)
-    words = [
-        "pcs",
-        "resource",
-        "restart",
-        f"{instance.name}-clone",
-        *([node] if node else []),
-        f"--wait={PCS_WAIT_S}",
-    ]
+    nodes = [node] if node else []
+    words = ["pcs", "resource", "restart", f"{instance.name}-clone", *nodes, f"--wait={PCS_WAIT_S}"]
     work, what = by.machine.run(words, timeout=UNLIMITED_S), f"the restart of {instance.name}"
     try:
         await watch_servers(deployment, [instance], work, what=what, still_s=RESTART_S)

@@ -15,7 +15,7 @@ from pathlib import Path
 from tuchanka.base.files import File
 from tuchanka.base.quoting import with_variables
 from tuchanka.base.waiting import together
-from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.servers import Bare
 from tuchanka.cluster.deployment.system import ENABLE
 from tuchanka.machines.base import Node, make_ready
@@ -58,6 +58,12 @@ for file in "cluster-$1.crt".*; do
 done
 sync ./*.db
 """
+
+
+def find_witness(deployment: Deployment, cluster: Cluster) -> Node | None:
+    """Return the machine of the cluster's quorum device, if it has one."""
+    witness = deployment.topology.witness
+    return deployment.machine(witness.name) if cluster.witness and witness else None
 
 
 async def install_qnetd(witness: Node, *, anew: bool) -> None:
@@ -108,11 +114,7 @@ WORK = "/root/pcs"
 async def set_up_cluster(deployment: Lab | Bare, cluster: Cluster) -> None:
     """Make the cluster ready to be started."""
     nodes = deployment.nodes(cluster)
-    witness = (
-        deployment.machine(deployment.topology.witness.name)
-        if cluster.witness and deployment.topology.witness
-        else None
-    )
+    witness = find_witness(deployment, cluster)
     machines = (*nodes, witness) if witness else nodes
     await together(*map(make_ready, machines))
     certificates = [enroll_nodes(witness, nodes, cluster)] if witness else []

@@ -29,12 +29,7 @@ from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.readiness import NEVER_BACK
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
-from tuchanka.stacks.pacemaker.operate.advance_work import (
-    ask_for_next_timeline,
-    do_meanwhile,
-    fill_segment,
-    finish_wal,
-)
+from tuchanka.stacks.pacemaker.operate import advance_work
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster
@@ -58,10 +53,10 @@ def choose_standby(state: PacemakerState, instance: Instance, to: str | None = N
         raise SwitchoverRefused(obstacle, where=instance.name, hint="run 'tuchanka status' for details")
     if to == source.node:
         return Switch(instance.name, source.node, to, source.lsn)
+    keep_off = f"run 'tuchanka standby {source.node}' to keep the primary off that node"
     if to is not None and instance.failback == "automatic" and to != instance.home:
         what = f"{to} is not its home {instance.home}: with failback = automatic the primary would move back at once"
-        hint = f"run 'tuchanka standby {source.node}' to keep the primary off that node"
-        raise SwitchoverRefused(what, where=instance.name, hint=hint, code="automatic-failback")
+        raise SwitchoverRefused(what, where=instance.name, hint=keep_off, code="automatic-failback")
     unfit = {copy.node: unfitness(state, instance.name, copy) for copy in observed.copies if copy is not source}
     if to is not None and unfit[to]:
         raise make_switchover_refusal(instance, f"{to} {unfit[to]}")
@@ -73,8 +68,7 @@ def choose_standby(state: PacemakerState, instance: Instance, to: str | None = N
     best = to or min(fit, key=lambda copy: _rank(copy, instance)).node
     if to is None and instance.failback == "automatic" and best != instance.home:
         what = f"the primary is at its home {source.node}, and with failback = automatic it would move back at once"
-        hint = f"run 'tuchanka standby {source.node}' to keep the primary off that node"
-        raise SwitchoverRefused(what, where=instance.name, hint=hint, code="automatic-failback")
+        raise SwitchoverRefused(what, where=instance.name, hint=keep_off, code="automatic-failback")
     return Switch(instance.name, source.node, best, source.lsn)
 
 
@@ -139,8 +133,7 @@ def caught_up(state: PacemakerState, switch: Switch) -> str:
         what = f"{switch.source} is not the primary any more"
         hint = "run 'tuchanka status' for details"
         raise SwitchoverRefused(what, where=switch.instance, hint=hint, code="primary-moved")
-    why = unfitness(state, switch.instance, target)
-    if why:
+    if why := unfitness(state, switch.instance, target):
         return f"{switch.target} {why}"
     if target.lsn is None or lsn(target.lsn) < lsn(switch.position) or (target.lag_bytes or 0) > CAUGHT_UP_BYTES:
         return f"{switch.target} has replayed {target.lsn} of {switch.position}, {target.lag_bytes} bytes behind"
@@ -232,7 +225,7 @@ async def make_ready(deployment: Deployment, cluster: Cluster, switch: Switch, n
     await _catch_up(deployment, cluster, switch, note)
     instance = cluster.instance(switch.instance)
     source, target = deployment.machine(switch.source), deployment.machine(switch.target)
-    await fill_segment(deployment, instance, switch.source)
+    await advance_work.fill_segment(deployment, instance, switch.source)
     await checkpoint(source, instance.paths, instance.port)
     # A restartpoint writes nothing unless the standby has replayed a newer checkpoint.
     on_primary = partial(
@@ -327,9 +320,10 @@ async def move(deployment: Deployment, cluster: Cluster, switch: Switch, note: N
     instance = cluster.instance(switch.instance)
     await _shorten_shutdown(deployment, cluster, switch, note)
     async with (
-        do_meanwhile(ask_for_next_timeline(deployment, instance, switch.target)),  # no sooner: the answer expires
+        # No sooner: the answer expires.
+        advance_work.do_meanwhile(advance_work.ask_for_next_timeline(deployment, instance, switch.target)),
         pause_clients(deployment, instance, switch.source),
-        do_meanwhile(finish_wal(deployment, instance, switch.source)),
+        advance_work.do_meanwhile(advance_work.finish_wal(deployment, instance, switch.source)),
     ):
         for _ in range(TRIES):
             await _set_score(deployment, switch, SCORE)

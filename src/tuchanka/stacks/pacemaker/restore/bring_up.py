@@ -43,8 +43,7 @@ async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress)
         state = await _settle_or_start_anew(deployment, cluster, progress)
     else:
         cold = await cold_start.plan(deployment, cluster)
-        for ranking in cold.rankings.values():
-            ranking.refuse_doubt(cluster.name)
+        cold.refuse_doubts(cluster.name)
         state = await start_from_nothing(deployment, cluster, cold, progress)
     for attempt in range(1, ATTEMPTS + 1):
         if to_restore(state) or any(node.failures for node in state.nodes):

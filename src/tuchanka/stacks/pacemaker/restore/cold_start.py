@@ -83,6 +83,11 @@ class ColdPlan:
         is_compared = all(self.found[instance.name, node].data for node in instance.nodes)
         return bool(ranking.loss) or ranking.is_parted or not (instance.is_pair or is_compared)
 
+    def refuse_doubts(self, cluster: str) -> None:
+        """Raise ``RestoreRefused`` if an instance's best copy is in doubt."""
+        for ranking in self.rankings.values():
+            ranking.refuse_doubt(cluster)
+
     def refuse_losses(self, cluster: str) -> None:
         """Raise ``RestoreRefused`` if the start would promote a copy that may lack acknowledged commits."""
         for ranking in self.rankings.values():

@@ -128,13 +128,8 @@ class PacemakerSwap:
             await together(*(forget_identifier(deployment.machine(n), copy.instance) for n in self._list_nodes(copy)))
             await deployment.machine(copy.node).run(["rm", "-f", f"{LAST_RECORDS}/{copy.instance}"])
         if not self.keeps_running:
-            await together(
-                *(
-                    make_ready(machine)
-                    for machine in deployment.machines_of((cluster,))
-                    if machine.name not in self.away
-                )
-            )
+            machines = deployment.machines_of((cluster,))
+            await together(*(make_ready(machine) for machine in machines if machine.name not in self.away))
             await self._mark_others(HOLD)
             cold = await cold_start.plan(deployment, cluster, self.away, self._list_others())
             await bring_up.start_from_nothing(deployment, cluster, cold, progress)

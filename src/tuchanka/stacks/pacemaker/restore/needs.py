@@ -39,15 +39,9 @@ def has_primaries(state: ClusterState) -> bool:
 
 def to_restore(state: ClusterState) -> list[str]:
     """Return the nodes with a copy that is neither primary nor streams."""
-    return [
-        node.name
-        for node in state.nodes
-        if any(
-            copy.node == node.name and copy.role != "primary" and copy.state != "streaming"
-            for instance in state.instances
-            for copy in instance.copies
-        )
-    ]
+    copies = (copy for instance in state.instances for copy in instance.copies)
+    failed = {copy.node for copy in copies if copy.role != "primary" and copy.state != "streaming"}
+    return [node.name for node in state.nodes if node.name in failed]
 
 
 def awaits_scores(state: PacemakerState) -> bool:

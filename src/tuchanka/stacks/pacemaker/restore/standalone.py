@@ -56,10 +56,8 @@ async def plan(deployment: Deployment, cluster: Cluster, node: str) -> Restore:
             raise RestoreRefused(f"{instance.name} has a primary on {primary}", where=node, hint=hint)
         copy = await inspect_copy(machine, await locate_copy(machine, instance.paths))
         if copy.data is None or copy.half_rewound:
-            what, hint = (
-                f"{instance.name} has no data that can be trusted",
-                "choose another node, or use --from-archive",
-            )
+            what = f"{instance.name} has no data that can be trusted"
+            hint = "choose another node, or use --from-archive"
             raise RestoreRefused(what, where=node, hint=hint, code="no-usable-data")
         loss = f"other nodes may have commits after {copy.written}"
         loss = "it has every acknowledged commit" if copy.marks and copy.marks.must_lead else loss
