@@ -14,14 +14,7 @@ from typing import Any
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import REWINDER
 from tuchanka.base.system_paths import PATHS
-from tuchanka.cluster.contract.configuration import (
-    ChangeImpact,
-    Configuration,
-    Members,
-    Needs,
-    Part,
-    Succession,
-)
+from tuchanka.cluster.contract.configuration import ChangeImpact, Configuration, Members, Needs, Part, Succession
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.record import REPLACED
 from tuchanka.machines.systems import system_of
@@ -29,14 +22,7 @@ from tuchanka.node.slots.rules import REPLICA_PREFIX
 from tuchanka.postgres.config import APPLY_NONLOCAL_BIND, NONLOCAL_BIND
 from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.stacks.common import replication_tls
-from tuchanka.stacks.patroni import (
-    etcd_restart,
-    lease,
-    operate,
-    planned_work,
-    render,
-    revocation,
-)
+from tuchanka.stacks.patroni import etcd_restart, lease, operate, planned_work, render, revocation
 from tuchanka.stacks.patroni import members as membership
 from tuchanka.stacks.patroni import succession as node_succession
 from tuchanka.stacks.patroni.guard_files import RESTART_GUARDS, is_guard_file

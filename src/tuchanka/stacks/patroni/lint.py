@@ -78,16 +78,11 @@ def _watchdog(cluster: Cluster) -> Iterator[Problem]:
     what = f"{shared[0]} has one watchdog, which only one Patroni primary can use: "
     key = f"clusters.{cluster.name}.patroni.watchdog"
     if mode == "required":
-        yield Problem(
-            key, f"{what}a second instance is not promoted on that node", "set 'automatic', or use two clusters"
-        )
+        what += "a second instance is not promoted on that node"
+        yield Problem(key, what, "set 'automatic', or use two clusters")
     else:
-        yield Problem(
-            key,
-            f"{what}a second primary on that node has no watchdog",
-            "accept the risk, or use two clusters",
-            "warning",
-        )
+        what += "a second primary on that node has no watchdog"
+        yield Problem(key, what, "accept the risk, or use two clusters", "warning")
 
 
 def _instance(cluster: Cluster, instance: Instance) -> Iterator[Problem]:

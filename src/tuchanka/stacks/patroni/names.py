@@ -7,7 +7,6 @@ size", "Why an odd number of cluster members").
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
-from itertools import count
 from typing import Protocol
 from urllib.parse import urlsplit
 
@@ -147,12 +146,8 @@ def members(topology: HasWitness, cluster: Cluster) -> tuple[Member, ...]:
     while len(chosen) > MOST_MEMBERS or (len(chosen) % 2 == 0 and len(chosen) > 1):
         per_site = Counter(member.site for member in chosen)
         fullest = max(per_site.values())
-        position = max(
-            number
-            for number, member in zip(count(), chosen)
-            if per_site[member.site] == fullest and member in cluster.nodes
-        )
-        del chosen[position]
+        crowded = [member for member in chosen if per_site[member.site] == fullest and member in cluster.nodes]
+        chosen.remove(crowded[-1])
     return tuple(chosen)
 
 
@@ -194,11 +189,7 @@ def units(topology: Topology, machine: str) -> tuple[str, ...]:
             return tuple(unit for instance in adopted for unit in instance.units)
         etcd = (ETCD,) if any(entry.name == machine for entry in members(topology, cluster)) else ()
         names = [InstanceNames(instance) for instance in instances_on(cluster, machine)]
-        machine_units = (
-            *etcd,
-            *(entry.patroni for entry in names),
-            *(unit for entry in names for unit in entry.vip_units),
-        )
-        if machine_units:
-            return machine_units
+        patronis, vips = [entry.patroni for entry in names], [unit for entry in names for unit in entry.vip_units]
+        if etcd or names:
+            return (*etcd, *patronis, *vips)
     return ()

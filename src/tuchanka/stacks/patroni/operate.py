@@ -107,8 +107,7 @@ async def name_card(deployment: Deployment, node: Node) -> None:
 
 async def setup(deployment: Lab | Bare, cluster: Cluster) -> None:
     """Power the nodes on, and create all copies of all instances, ready for Patroni to take them over."""
-    nodes = deployment.nodes(cluster)
-    await together(*map(make_ready, nodes))
+    await together(*map(make_ready, deployment.nodes(cluster)))
     await together(*(instances.setup(deployment, instance) for instance in cluster.instances))
 
 
@@ -181,16 +180,14 @@ async def start_etcd(deployment: Deployment, cluster: Cluster, note: Note = lamb
 
 async def _free_etcd_space(deployment: Deployment, cluster: Cluster, by: Node, note: Note) -> None:
     """If etcd is at or near its quota, free space through the member ``by``, and wait until it has enough."""
-    if not (await observe(deployment, cluster)).full:
-        return
-    await make_room(deployment, cluster, by, note)
 
     async def has_room() -> bool:
         return not (await observe(deployment, cluster)).full
 
-    await wait_until(
-        has_room, deadline_s=START_S, what="free space in etcd", hint="run 'tuchanka status' for details"
-    )
+    if not await has_room():
+        await make_room(deployment, cluster, by, note)
+        hint = "run 'tuchanka status' for details"
+        await wait_until(has_room, deadline_s=START_S, what="free space in etcd", hint=hint)
 
 
 async def _start_member(node: Node) -> Literal["running", "failed", "slow"]:
@@ -310,8 +307,7 @@ async def stop_instances(
 
     async def on_machine(node: Node, *, primaries: bool) -> None:
         here = [instance for instance in instances if node.name in instance.nodes]
-        chosen = [instance for instance in here if is_primary(instance, node) == primaries]
-        await stop_copies(node, chosen)
+        await stop_copies(node, [instance for instance in here if is_primary(instance, node) == primaries])
 
     for primaries in (False, True):
         await together(*(on_machine(node, primaries=primaries) for node in on))
@@ -323,17 +319,12 @@ async def stop_copies(node: Node, chosen: Sequence[Instance]) -> None:
         return
     await _disable(node, [unit for name in map(InstanceNames, chosen) for unit in (name.patroni, *name.vip_units)])
     for instance in chosen:
-        await _end_server(node, instance)
+        if await pg_ctl.port(node, instance.paths) is not None:  # it has outlived a Patroni that was killed
+            await pg_ctl.stop(node, instance.paths)
     # vip-manager leaves it where it is.
     await node.run(
         ["sh", "-ec", RELEASE, "release", *(str(vip.address) for stopped in chosen for vip in stopped.vips)]
     )
-
-
-async def _end_server(node: Node, instance: Instance) -> None:
-    """Stop a server that outlived its Patroni, which was killed."""
-    if await pg_ctl.port(node, instance.paths) is not None:
-        await pg_ctl.stop(node, instance.paths)
 
 
 async def _disable(node: Node, names: Iterable[str]) -> None:
@@ -411,10 +402,8 @@ async def repair(deployment: Deployment, cluster: Cluster, note: Note, node: str
 async def _give_up_addresses(deployment: Deployment, cluster: Cluster, state: PatroniState) -> None:
     """Restart vip-manager on each node that holds a VIP without the primary: it may have missed the change."""
     for vip in state.vips:
-        primary, unit = (
-            state.instance(vip.instance).primary,
-            InstanceNames(cluster.instance(vip.instance)).vip_manager,
-        )
+        primary = state.instance(vip.instance).primary
+        unit = InstanceNames(cluster.instance(vip.instance)).vip_manager
         for name in vip.nodes if primary else ():
             if name != primary:
                 await deployment.machine(name).run(["systemctl", "try-restart", unit], timeout=STOP_S)

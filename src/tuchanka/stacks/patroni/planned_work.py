@@ -63,11 +63,8 @@ def choose(state: PatroniState, instance: Instance, to: str | None) -> Switch:
     observed = state.instance(instance.name)
     source = observed.copy(observed.primary or "")
     if source is None or source.lsn is None:
-        what = (
-            "etcd or a server answered too late"
-            if state.late or state.unseen
-            else "there is no primary to switch over from"
-        )
+        is_late = state.late or state.unseen
+        what = "etcd or a server answered too late" if is_late else "there is no primary to switch over from"
         raise SwitchoverRefused(what, where=instance.name, hint="run 'tuchanka status' for details")
     if to == source.node:
         return Switch(instance.name, source.node, to, source.lsn)
@@ -269,12 +266,8 @@ async def start_anew(deployment: Deployment, cluster: Cluster) -> None:
     """Restart each Patroni that runs, so that it reads its passwords; the servers keep running."""
     state = await observe_until_known(lambda: observe(deployment, cluster), find_start_unknowns)
     for instance in cluster.instances:
-        states = (state.node(name) for name in instance.nodes)
-        nodes = [
-            deployment.machine(node.name)
-            for node in states
-            if (node.online or node.stack_running) and not node.standby
-        ]
+        states = (node for node in map(state.node, instance.nodes) if not node.standby)
+        nodes = [deployment.machine(node.name) for node in states if node.online or node.stack_running]
         await restart_patroni(deployment, cluster, instance, nodes, paused=instance.name in state.paused)
 
 

@@ -93,6 +93,10 @@ Phase = Literal["plain", "both", "tls"]
 """What a member of etcd accepts. With ``both`` it offers TLS to clients, can use it for peers, and requires none."""
 
 
+def _fill_file(template: str, **values: object) -> File:
+    return File(fill(PACKAGE, template, **values))
+
+
 def timeouts_of(cluster: Cluster, instance: Instance) -> Timeouts:
     """Return the instance's PostgreSQL timeouts: the defaults, with a short ``wal_sender_timeout`` if synchronous.
 
@@ -200,6 +204,7 @@ def _instance(topology: Topology, cluster: Cluster, instance: Instance, here: No
     """Return path → file of an instance on the node ``here``: Patroni's and vip-manager's settings and units."""
     names, choose_python = InstanceNames(instance), CHOOSE_PYTHON if system_of(topology).has_old_python else ""
     check_start = f"{_render_copy_check('start', instance, here)} {names.guard_config}"
+    own_drop_ins = f"{UNITS}/{names.patroni}.d"
     files = {
         names.config: File(patroni_config(topology, cluster, instance, here)),
         **({names.vip_config: File(vip_config(topology, cluster, instance, here))} if instance.has_vip else {}),
@@ -207,21 +212,17 @@ def _instance(topology: Topology, cluster: Cluster, instance: Instance, here: No
         **_render_copy_scripts(instance, here),
         **render_program("rewind-check", REWIND_CHECK),
         **render_program("copy-check", COPY_CHECK),
-        f"{UNITS}/patroni@.service": File(fill(PACKAGE, "patroni_service.j2", secrets=SECRETS)),
-        f"{UNITS}/vip-manager@.service": File(fill(PACKAGE, "vip_manager_service.j2")),
+        f"{UNITS}/patroni@.service": _fill_file("patroni_service.j2", secrets=SECRETS),
+        f"{UNITS}/vip-manager@.service": _fill_file("vip_manager_service.j2"),
         HTTP_RELAY: File(choose_python + read_node_file("http_relay.py")),
-        HTTP_UNIT: File(fill(PACKAGE, "http_service.j2", program=HTTP_RELAY, ca=PATRONI_CA)),
+        HTTP_UNIT: _fill_file("http_service.j2", program=HTTP_RELAY, ca=PATRONI_CA),
         f"{DROP_INS}/http.conf": File("[Unit]\nWants=patroni-http@%i.service\n"),
         f"{DROP_INS}/{LATE_ADDRESS}": wait_for_address(here.address),
         f"{UNITS}/vip-manager@.service.d/{LATE_ADDRESS}": wait_for_address(find_client_address(here)),
-        f"{DROP_INS}/around-postgres.conf": File(fill(PACKAGE, "around_postgres.j2")),
-        f"{DROP_INS}/data-disk.conf": File(fill(PACKAGE, "data_disk.j2", home=PATHS.home)),
-        f"{UNITS}/{names.patroni}.d/whole-data.conf": File(
-            fill(PACKAGE, "whole_data.j2", paths=instance.paths, check=check_start)
-        ),
-        f"{UNITS}/{names.patroni}.d/private-backups.conf": File(
-            fill(PACKAGE, "private_backups.j2", config=instance.paths.config)
-        ),
+        f"{DROP_INS}/around-postgres.conf": _fill_file("around_postgres.j2"),
+        f"{DROP_INS}/data-disk.conf": _fill_file("data_disk.j2", home=PATHS.home),
+        f"{own_drop_ins}/whole-data.conf": _fill_file("whole_data.j2", paths=instance.paths, check=check_start),
+        f"{own_drop_ins}/private-backups.conf": _fill_file("private_backups.j2", config=instance.paths.config),
     }
     if cluster.patroni.plain_api:
         addresses = ",".join(map(str, list_addresses(here)))
@@ -230,12 +231,12 @@ def _instance(topology: Topology, cluster: Cluster, instance: Instance, here: No
     if settings_of(cluster).watchdog != "required":
         files |= {
             **render_program("vip-check", VIP_CHECK),
-            f"{UNITS}/vip-check@.timer": File(fill(PACKAGE, "vip_check_timer.j2")),
-            f"{UNITS}/vip-check@.service": File(fill(PACKAGE, "vip_check_service.j2", script=VIP_CHECK)),
-            f"{UNITS}/vip-manager@.service.d/check.conf": File(fill(PACKAGE, "vip_manager.j2")),
+            f"{UNITS}/vip-check@.timer": _fill_file("vip_check_timer.j2"),
+            f"{UNITS}/vip-check@.service": _fill_file("vip_check_service.j2", script=VIP_CHECK),
+            f"{UNITS}/vip-manager@.service.d/check.conf": _fill_file("vip_manager.j2"),
         }
     if settings_of(cluster).watchdog != "off":
-        files[WATCHDOG_UNIT] = File(fill(PACKAGE, "watchdog.j2"))
+        files[WATCHDOG_UNIT] = _fill_file("watchdog.j2")
     return files
 
 

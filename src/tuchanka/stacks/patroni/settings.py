@@ -18,10 +18,11 @@ WATCHDOG_S = 5
 # Calibrated on nspawn.
 EXPIRES_S, RACE_S, PROMOTED_S, VIP_S, WRITE_S, RECOVERED_S = 0.5, 2.0, 0.5, 0.2, 0.1, 2.0
 RELEASED_S = 0.5
+FIRST_WRITE = Phase("first write", WRITE_S, "calibrated: clients reconnect")
 PROMOTION = (
     Phase("promoted", PROMOTED_S, "calibrated"),
     Phase("VIP up", VIP_S, "measured time until vip-manager moves the virtual IP address to the new primary"),
-    Phase("first write", WRITE_S, "calibrated: clients reconnect"),
+    FIRST_WRITE,
 )
 ANY_LAG = 1 << 50
 """Patroni has no value that switches ``maximum_lag_on_failover`` off."""
@@ -108,6 +109,7 @@ def rules(settings: Settings) -> tuple[RuleResult, ...]:
     loop_wait, retry, ttl = settings.loop_wait, settings.retry_timeout, settings.ttl
     margin, watched = margin_s(settings), settings.watchdog != "off"
     least = SLACK_S + (WATCHDOG_S if watched else 0)
+    for_watchdog = f" + {WATCHDOG_S} s, the time between the watchdog's reset and the end of the lease"
     return (
         RuleResult(
             name="lease over two tries",
@@ -129,11 +131,7 @@ def rules(settings: Settings) -> tuple[RuleResult, ...]:
             name="cut-off primary stops first",
             holds=margin >= least,
             text=f"ttl {ttl} s - loop_wait {loop_wait} s - retry_timeout {retry} s = {margin} s >= {SLACK_S} s"
-            + (
-                f" + {WATCHDOG_S} s, the time between the watchdog's reset and the end of the lease"
-                if watched
-                else ""
-            ),
+            + (for_watchdog if watched else ""),
             source='Patroni, "Watchdog support": the time to end all client connections',
             key="ttl",
             hint=f"set at least {loop_wait + retry + least}",
@@ -210,5 +208,5 @@ def _crash(settings: Settings) -> tuple[Phase, ...]:
     return (
         Phase("detected", settings.loop_wait / 2, f"half a loop_wait of {settings.loop_wait} s"),
         Phase("recovered", RECOVERED_S, "measured time for PostgreSQL's start, crash recovery and promotion"),
-        Phase("first write", WRITE_S, "calibrated: clients reconnect"),
+        FIRST_WRITE,
     )

@@ -30,6 +30,20 @@ from tuchanka.topology.prediction import Prediction, Reaction
 from tuchanka.topology.types import Cluster, Topology
 
 
+def _is_node(topology: Topology, machine: str) -> bool:
+    return topology.is_node(machine) and topology.cluster_of(machine).stack == "patroni"
+
+
+def _render_node(topology: Topology, machine: str) -> dict[str, File]:
+    cluster = topology.cluster_of(machine)
+    files = render.node_files(topology, cluster, machine) | render_recorder_files(cluster, machine, EVENT_RULES)
+    if has_monitor(topology, machine):
+        script = partial(report_script, topology, cluster, machine, thorough=True)
+        units = [InstanceNames(instance).patroni for instance in cluster.instances]
+        files |= render_monitor_files(topology, machine, "tuchanka.stacks.patroni.monitor", script, units)
+    return files | render_daemons_files(topology, machine, "patroni@.service", files, ["vip-manager@%i.service"])
+
+
 class Patroni:
     """Patroni, etcd and vip-manager, with nothing added to them."""
 
@@ -52,21 +66,8 @@ class Patroni:
 
     def render_files(self, topology: Topology, machine: str) -> Mapping[str, File]:
         """Render the files of a node, of another member of etcd, or of a proxy."""
-        return {**self._render_member(topology, machine), **render_proxy_files(topology, machine, "patroni")}
-
-    def _render_member(self, topology: Topology, machine: str) -> Mapping[str, File]:
-        """Return path → file of a Patroni node or etcd witness; empty for any other machine."""
-        if topology.is_node(machine) and topology.cluster_of(machine).stack == "patroni":
-            cluster = topology.cluster_of(machine)
-            files = render.node_files(topology, cluster, machine)
-            files |= render_recorder_files(cluster, machine, EVENT_RULES)
-            if has_monitor(topology, machine):
-                script = partial(report_script, topology, cluster, machine, thorough=True)
-                units = [InstanceNames(instance).patroni for instance in cluster.instances]
-                files |= render_monitor_files(topology, machine, "tuchanka.stacks.patroni.monitor", script, units)
-            vip_manager = ["vip-manager@%i.service"]
-            return files | render_daemons_files(topology, machine, "patroni@.service", files, vip_manager)
-        return render.etcd_files(topology, machine)
+        render_member = _render_node if _is_node(topology, machine) else render.etcd_files
+        return render_member(topology, machine) | render_proxy_files(topology, machine, "patroni")
 
     def render_scripts(self, topology: Topology, cluster: Cluster) -> Mapping[str, str]:
         """Return no scripts, since Patroni configures itself from its files."""
@@ -74,10 +75,7 @@ class Patroni:
 
     async def install(self, deployment: Deployment, machine: Node) -> None:
         """Give the nodes the passwords, and vip-manager the name of the network card."""
-        if (
-            deployment.topology.is_node(machine.name)
-            and deployment.topology.cluster_of(machine.name).stack == "patroni"
-        ):
+        if _is_node(deployment.topology, machine.name):
             secrets = deployment.secrets()
             await machine.put(render.secret_files(secrets.replication, secrets.services))
             await operate.name_card(deployment, machine)
