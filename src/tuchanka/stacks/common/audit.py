@@ -91,7 +91,7 @@ async def audit(
     return (*sorted(stops, key=lambda one: one.t), *audits)
 
 
-def _with_positions(first: Mapping[str, NodeFacts], nodes: Mapping[str, NodeFacts]) -> dict[str, NodeFacts]:
+def _with_positions(first: Mapping[str, NodeFacts], nodes: Mapping[str, NodeFacts]) -> Nodes:
     """Return the facts of the ``nodes``, with each primary's LSN set back to its value in the ``first`` reading.
 
     A client may still be writing, so the standbys are compared with that earlier LSN.
@@ -99,18 +99,9 @@ def _with_positions(first: Mapping[str, NodeFacts], nodes: Mapping[str, NodeFact
 
     def kept(node: str, instance: str, copy: CopyFacts) -> CopyFacts:
         earlier = first[node].copies.get(instance)
-        of_primary = earlier is not None and not copy.in_recovery and not earlier.in_recovery
-        return replace(copy, lsn=earlier.lsn) if earlier is not None and of_primary else copy
+        return copy if earlier is None or copy.in_recovery or earlier.in_recovery else replace(copy, lsn=earlier.lsn)
 
-    return {
-        name: replace(
-            node,
-            instances={instance_name: kept(name, instance_name, copy) for instance_name, copy in node.copies.items()},
-        )
-        if node.instances is not None
-        else node
-        for name, node in nodes.items()
-    }
+    return _change_copies(nodes, kept)
 
 
 async def _archived(
@@ -124,13 +115,11 @@ async def _archived(
     end = time.monotonic() + paced(ARCHIVED_S)
     while True:
         gaps = await _gaps(deployment, cluster, nodes)
-        nodes = {name: _with_gaps(name, node, gaps) for name, node in (await look()).items()}
+        nodes = _with_gaps(await look(), gaps)
         primaries = (copy for node in nodes.values() for copy in node.copies.values() if not copy.in_recovery)
         archives = [copy.archive for copy in primaries if copy.archive is not None]
-        if (
-            not any(archive.behind or archive.gaps is None for archive in archives)
-            or time.monotonic() + AGAIN_S >= end
-        ):
+        is_pending = any(archive.behind or archive.gaps is None for archive in archives)
+        if not is_pending or time.monotonic() + AGAIN_S >= end:
             return nodes
         await asyncio.sleep(AGAIN_S)
 
@@ -150,22 +139,25 @@ async def _gaps(deployment: Deployment, cluster: Cluster, nodes: Mapping[str, No
     return gaps
 
 
-def _with_gaps(name: str, node: NodeFacts, gaps: Gaps) -> NodeFacts:
-    """Return the facts of the node ``name``, with each of its instances' WAL archive ``gaps`` filled in."""
-    if node.instances is None:
-        return node
-    copies = {
-        instance: replace(copy, archive=replace(copy.archive, gaps=gaps[name, instance]))
-        if copy.archive is not None and (name, instance) in gaps
-        else copy
-        for instance, copy in node.instances.items()
-    }
-    return replace(node, instances=copies)
+def _with_gaps(nodes: Mapping[str, NodeFacts], gaps: Gaps) -> Nodes:
+    def filled(node: str, instance: str, copy: CopyFacts) -> CopyFacts:
+        if copy.archive is None or (node, instance) not in gaps:
+            return copy
+        return replace(copy, archive=replace(copy.archive, gaps=gaps[node, instance]))
+
+    return _change_copies(nodes, filled)
 
 
-async def _look(
-    deployment: Deployment, cluster: Cluster, facts: Facts, *, since: float, cut: float
-) -> dict[str, NodeFacts]:
+def _change_copies(nodes: Mapping[str, NodeFacts], change: Callable[[str, str, CopyFacts], CopyFacts]) -> Nodes:
+    changed = dict(nodes)
+    for name, node in nodes.items():
+        if node.instances is not None:
+            copies = {instance: change(name, instance, copy) for instance, copy in node.instances.items()}
+            changed[name] = replace(node, instances=copies)
+    return changed
+
+
+async def _look(deployment: Deployment, cluster: Cluster, facts: Facts, *, since: float, cut: float) -> Nodes:
     """Read all nodes at once with the script of ``facts``; return node → its facts, empty if it does not answer.
 
     Crashes count from the Unix time ``since``, and the test client's rows up to the time ``cut``.

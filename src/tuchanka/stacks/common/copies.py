@@ -16,11 +16,7 @@ from tuchanka.node.links.settings import REPORT
 from tuchanka.node.postgres import work_state
 from tuchanka.node.postgres.controldata import lsn, parse_history
 from tuchanka.node.postgres.discarded_wal import HISTORY
-from tuchanka.node.postgres.identity import (
-    advise_on_other_server,
-    describe_other_server,
-    other_server_command,
-)
+from tuchanka.node.postgres.identity import advise_on_other_server, describe_other_server, other_server_command
 from tuchanka.node.postgres.pg_ctl import runs
 from tuchanka.node.postgres.psql import as_owner, command, skip_to_json
 from tuchanka.node.postgres.work_state import WorkState
@@ -187,12 +183,10 @@ def copies(
     refuses = not source and any("refused" in answer for answer in answers.values())
     fields = {}
     for node in instance.nodes:
-        answer = answered.get(node, {})
+        said, answer = answers.get(node, {}), answered.get(node, {})
         # The primary goes on naming a standby that is gone until its own wal_sender_timeout. A server that
         # doesn't let us in may well stream.
-        row = (
-            standbys.get(node, {}) if answers.get(node, {}).keys() - {"replaying", "silent"} or instance.found else {}
-        )
+        row = standbys.get(node, {}) if said.keys() - {"replaying", "silent"} or instance.found else {}
         if "receives" in answer and answer["receives"] is None:
             row = {}  # the copy has no WAL receiver, so the row is stale, or belongs to a replica of the same name
         fields[node] = {
@@ -200,17 +194,17 @@ def copies(
             "in_recovery": answer.get("in_recovery"),
             "timeline": answer.get("received_timeline") or answer.get("timeline"),
             "lsn": answer.get("lsn"),
-            "state": answers.get(node, {}).get("receives") if refuses else row.get("state"),
+            "state": said.get("receives") if refuses else row.get("state"),
             "sync_state": row.get("sync_state"),
             "lag_bytes": int(row["lag"]) if row.get("lag") is not None else None,
             "waiting_bytes": answer.get("waiting"),
             "lag_s": row.get("late"),
-            "refused": answers.get(node, {}).get("refused", ""),
-            "silent": answers.get(node, {}).get("silent", False),
+            "refused": said.get("refused", ""),
+            "silent": said.get("silent", False),
             "closed": answer.get("closed", False),
             "received": answer.get("received"),
-            "replaying": answers.get(node, {}).get("replaying", ""),
-            "other_server": answers.get(node, {}).get("other_server", ""),
+            "replaying": said.get("replaying", ""),
+            "other_server": said.get("other_server", ""),
             "diverged": (diverged := describe_divergence(answer, source)),
             "is_ahead": bool(diverged) and answer["system"] == source["system"],
         }

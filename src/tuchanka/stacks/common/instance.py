@@ -125,11 +125,7 @@ async def refuse_data(machine: Runner, paths: InstancePaths) -> None:
 
 
 async def refuse_files(machine: Runner, directory: str) -> None:
-    """Raise ``DeploymentError`` unless the directory is missing, or is empty and no mount point.
-
-    Raises:
-        DeploymentError: something is in it.
-    """
+    """Raise ``DeploymentError`` unless the directory is missing, or is empty and no mount point."""
     if (await machine.run(["sh", "-c", IS_EMPTY, "look", directory], check=False)).status:
         what = f"{directory} is not empty, so the instance can't be created there"
         hint = "move its contents away, or set another directory"

@@ -62,14 +62,12 @@ def _figures(told: Monitored, shown: Mapping[str, str], now: datetime) -> tuple[
 
 def _read(told: Monitored, shown: Mapping[str, str], now: datetime) -> tuple[Metric, ...]:
     """Parse machine → Zabbix agent's report into metrics of the clusters in ``told``, services and pg_cron jobs."""
+
+    def read_node(name: str) -> NodeReport:
+        return read_report(shown[name]) if shown[name] else NOBODY
+
     states = [
-        (
-            cluster,
-            join_reports(
-                cluster,
-                {node.name: read_report(text) if (text := shown[node.name]) else NOBODY for node in cluster.nodes},
-            ),
-        )
+        (cluster, join_reports(cluster, {node.name: read_node(node.name) for node in cluster.nodes}))
         for cluster in told.clusters
     ]
     services = {

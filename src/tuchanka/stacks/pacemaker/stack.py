@@ -79,13 +79,10 @@ class Pacemaker:
 
     async def install(self, deployment: Deployment, machine: Node) -> None:
         """Give the nodes corosync's key, and the witness its certificate authority."""
-        witness = deployment.topology.witness
-        if witness is not None and machine.name == witness.name:
-            await setup.install_qnetd(machine, anew=deployment.topology.environment.owns_machines)
-        elif (
-            deployment.topology.is_node(machine.name)
-            and deployment.topology.cluster_of(machine.name).stack == "pacemaker"
-        ):
+        topology = deployment.topology
+        if topology.witness is not None and machine.name == topology.witness.name:
+            await setup.install_qnetd(machine, anew=topology.environment.owns_machines)
+        elif topology.is_node(machine.name) and topology.cluster_of(machine.name).stack == "pacemaker":
             await machine.put({files.COROSYNC_KEY: File(deployment.secrets().corosync_key, mode=0o400)})
 
     def predict(self, topology: Topology, cluster: Cluster, reaction: Reaction) -> Prediction | None:

@@ -8,12 +8,7 @@ from tuchanka.base.quorum import QuorumState
 from tuchanka.base.sections import read_sections
 from tuchanka.cluster.open_changes import join_changes
 from tuchanka.cluster.rejoin_reports import correct_report
-from tuchanka.cluster.state import (
-    DeviceState,
-    InstanceState,
-    PairState,
-    VipState,
-)
+from tuchanka.cluster.state import DeviceState, InstanceState, PairState, VipState
 from tuchanka.machines.base import PowerState, WatchdogState
 from tuchanka.node.crm import CrmView, device_resource, parse, read_quorum
 from tuchanka.node.links.settings import LinkState, parse_links
