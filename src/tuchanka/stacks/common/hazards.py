@@ -125,7 +125,6 @@ def _read_success(report: str, text: str) -> float:
 
 
 def _judge_archive(instance: str, repository: Repository, report: str, text: str) -> Iterator[Finding]:
-    """Yield a finding if a probe's ``report`` shows a faulty backup, a failing archive or a failed check."""
     where, option = ("", []) if repository == FIRST else (f" in {repository}", ["--repository", repository.name])
     if report == "faulty":
         backup = ("tuchanka", "archive", "backup", instance, "--full", *option)
@@ -164,7 +163,6 @@ def _judge_backlog(age_s: float, failure: str) -> Iterator[Finding]:
 
 
 def _judge_server(server: Mapping[str, Any], link_samples: str) -> Iterator[Finding]:
-    """Yield the findings for stalls, lost databases, bad checksums, overdue freezing, and slots that hold VACUUM."""
     found = server.get("stalls", {})
     if link_samples and "commits" in found:
         found = found | {"commits": found["commits"] | {"in_flight": link_samples.count("1") / len(link_samples)}}

@@ -125,7 +125,6 @@ def _lines(text: str) -> tuple[str, ...]:
 
 
 def _daemons(text: str) -> dict[str, tuple[int, ...]]:
-    """Parse ``ps`` lines of the form "NAME PID" into process name → sorted PIDs."""
     by_name: dict[str, list[int]] = {}
     for name, pid in (line.split() for line in text.splitlines() if len(line.split()) == 2):
         by_name.setdefault(name, []).append(int(pid))

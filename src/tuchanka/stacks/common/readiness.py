@@ -209,7 +209,6 @@ def _has_failed(shown: Mapping[str, str], instance: str) -> bool:
 
 
 def _read_reaches(shown: Mapping[str, str], instance: str) -> Iterator[tuple[str, bool]]:
-    """Yield the name of each VIP of the instance and whether the node could connect to it, if that is known."""
     for heading, text in shown.items():
         if heading.startswith(f"reach {instance} ") and re.search(r"reached|No route|connecting\s+status 124", text):
             yield heading.split()[-1], "reached" in text

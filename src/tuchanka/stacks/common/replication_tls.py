@@ -77,7 +77,6 @@ async def _is_trusted(deployment: Deployment, instance: Instance, texts: Sequenc
 
 
 def _wanted_files(instance: Instance) -> tuple[str, str]:
-    """Return the ``ssl_cert_file`` and ``ssl_ca_file`` that the topology asks for."""
     settings = wanted_settings(instance)
     return settings.get("ssl_cert_file", "server.crt"), settings.get("ssl_ca_file", "")
 

@@ -67,7 +67,6 @@ class ServerProgress:
         return {**self._backlog, **measured}
 
     def _find_meter(self, node: str) -> Meter:
-        """Return the node's meter of I/O and CPU progress, which is created at the first call."""
         if node not in self._meters:
             self._meters[node] = make_meter(self._deployment, node, self._instances)
         return self._meters[node]

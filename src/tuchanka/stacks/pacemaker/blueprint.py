@@ -105,7 +105,6 @@ def _uncertainties(timing: Timing) -> Iterator[str]:
 
 
 def _margins(timing: Timing) -> tuple[str, ...]:
-    """Return report lines on the safety margins against two primaries, and on the pauses that nodes survive."""
     lines = []
     if timing.fencing.device:
         promoted = next(phase for phase in predict_power_off(timing).phases if phase.name == "promoted")

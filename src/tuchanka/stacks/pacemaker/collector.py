@@ -61,7 +61,6 @@ def _figures(told: Monitored, shown: Mapping[str, str], now: datetime) -> tuple[
 
 
 def _read(told: Monitored, shown: Mapping[str, str], now: datetime) -> tuple[Metric, ...]:
-    """Parse machine → Zabbix agent's report into metrics of the clusters in ``told``, services and pg_cron jobs."""
 
     def read_node(name: str) -> NodeReport:
         return read_report(shown[name]) if shown[name] else NOBODY

@@ -69,7 +69,6 @@ def _fencing(cluster: Cluster) -> Iterator[Problem]:
 
 
 def _tie_breaker(cluster: Cluster, node: str) -> Problem:
-    """Return the problem that with auto_tie_breaker, the loss of ``node`` also stops the other half."""
     key, pair = f"clusters.{cluster.name}.found.tie_breaker", len(cluster.nodes) == 2
     lost, ends = node if pair else f"the half with {node}", "resets" if cluster.fencing.watchdog else "stops"
     what = f"auto_tie_breaker: losing {lost} also {ends} the other"
@@ -77,7 +76,6 @@ def _tie_breaker(cluster: Cluster, node: str) -> Problem:
 
 
 def _sites_of(topology: Topology, cluster: Cluster) -> Iterator[Problem]:
-    """Yield a warning if the loss of one site would take at least half of the votes."""
     at = [node.site for node in cluster.nodes]
     if cluster.witness and topology.witness:
         at += [topology.witness.site] * cluster.witness_votes
@@ -110,7 +108,6 @@ def lint_instances(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[
 
 
 def _replication(clusters: Sequence[Cluster]) -> Iterator[Problem]:
-    """Yield the risks of each instance's replication: commits that a failover loses, or that a fault blocks."""
     for cluster in clusters:
         for instance in cluster.instances:
             if len(instance.nodes) < 2:
@@ -133,7 +130,6 @@ def _replication(clusters: Sequence[Cluster]) -> Iterator[Problem]:
 
 
 def _not_fixed(key: str, replication: str) -> Iterator[Problem]:
-    """Yield a warning for an adopted instance whose agent switches the replication mode, or with an unknown mode."""
     if replication == "switched":
         what = "without a standby the agent lets the primary go on alone: what is written then is on one node"
         yield Problem(f"{key}.synchronous", what, "accept the risk, or add a node", "warning")
@@ -145,7 +141,6 @@ def _not_fixed(key: str, replication: str) -> Iterator[Problem]:
 
 
 def _pairs(topology: Topology, cluster: Cluster) -> Iterator[Problem]:
-    """Yield unmet requirements of synchronous pairs and the commit fence, and how long their commits can wait."""
     for instance in (instance for instance in cluster.instances if instance.is_pair):
         key = f"{instance_key(cluster, instance)}.synchronous.fallback"
         if not (len(instance.nodes) == len(cluster.nodes) == 2 and cluster.witness):
@@ -170,7 +165,6 @@ def _pairs(topology: Topology, cluster: Cluster) -> Iterator[Problem]:
 
 
 def _failback(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
-    """Yield the problems of automatic failback: stock PAF can't do it safely, and it is risky if asynchronous."""
     for cluster in clusters:
         for instance in cluster.instances:
             if instance.failback != "automatic" or len(instance.nodes) < 2:
@@ -189,7 +183,6 @@ def _failback(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Probl
 
 
 def _synchronous(cluster: Cluster, instance: Instance) -> Iterator[Problem]:
-    """Yield problems if the loss of a node or site blocks commits, or if ``other_site_first`` has no effect."""
     sync = instance.synchronous
     assert sync is not None  # noqa: S101 - the caller looked
     key = f"{instance_key(cluster, instance)}.synchronous"

@@ -61,7 +61,6 @@ def first_sections() -> dict[str, str]:
 
 
 def _corosync(host: Host) -> Corosync:
-    """Parse a surveyed host's corosync.conf and corosync-cmapctl output."""
     return read_corosync(host["corosync"], host["cmap"])
 
 
@@ -309,7 +308,6 @@ def _timeouts(account: Account, cib: Cib) -> dict[str, int]:
 
 
 def _whole(timeouts: Mapping[str, float]) -> dict[str, int]:
-    """Return the positive ``timeouts``, rounded up to integers."""
     return {key: math.ceil(value) for key, value in timeouts.items() if value > 0}
 
 

@@ -103,7 +103,6 @@ async def _stream(machine: Node, instance: Instance, senders: Sequence[Node]) ->
 
 
 async def _ask(machine: Node, instance: Instance, sql: str, *, check: bool = True) -> str:
-    """Run ``sql`` on the instance's server on the machine, and return the output; ``check`` raises on a failure."""
     return (await psql(machine, instance.port, sql, programs=instance.paths.programs, check=check)).stdout.strip()
 
 
@@ -151,7 +150,6 @@ async def _load_node_list(deployment: Deployment, cluster: Cluster, by: Node) ->
 
 
 async def _holds(node: Node, script: str, argument: str) -> bool:
-    """Say whether the shell ``script`` succeeds on the node, with ``argument`` as ``$1``."""
     return not (await node.run(["sh", "-c", script, "test", argument], check=False)).status
 
 

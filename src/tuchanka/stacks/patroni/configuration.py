@@ -276,7 +276,6 @@ class PatroniConfiguration:
 
 
 def _activate_vip(names: InstanceNames) -> str:
-    """Return the shell script that applies a changed vip-manager configuration on a running node."""
     arguments = shlex.join([names.vip_config, REPLACED + names.vip_config, names.vip_manager, names.patroni])
     return f"set -- {arguments}\nname_card() {{{operate.CARD}}}\nrelease() {{{operate.RELEASE}}}\n{ACTIVATE_VIP}"
 

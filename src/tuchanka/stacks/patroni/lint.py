@@ -46,7 +46,6 @@ def lint_timeouts(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[P
 
 
 def _etcd(topology: Topology, cluster: Cluster) -> Iterator[Problem]:
-    """Yield a problem if etcd lacks its witness, has under three members, or has its majority in one site."""
     key = f"clusters.{cluster.name}.witness"
     if cluster.witness and topology.witness is None:
         yield Problem(key, "requires a third etcd member, but there is no [witness]", "add [witness]")
@@ -86,7 +85,6 @@ def _watchdog(cluster: Cluster) -> Iterator[Problem]:
 
 
 def _instance(cluster: Cluster, instance: Instance) -> Iterator[Problem]:
-    """Yield the problems of an instance: settings or keys that Patroni can't honor, and replication risks."""
     key, settings = instance_key(cluster, instance), settings_of(cluster)
     for name, least in LEAST.items():
         if (asked := instance.settings.get(name, "")).isdecimal() and int(asked) < least:
@@ -115,7 +113,6 @@ def _instance(cluster: Cluster, instance: Instance) -> Iterator[Problem]:
 
 
 def _synchronous(key: str, instance: Instance, synchronous: Synchronous, settings: Settings) -> Iterator[Problem]:
-    """Yield the problems of synchronous replication under Patroni: unsupported keys, blocked or unsafe commits."""
     if synchronous.other_site_first:
         what = "Patroni itself chooses the synchronous standbys, whatever their site"
         yield Problem(f"{key}.synchronous.other_site_first", what, "write false")

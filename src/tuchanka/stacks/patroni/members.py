@@ -121,7 +121,6 @@ def read_members(listed: str) -> dict[str, str]:
 
 
 async def _is_healthy(by: Node, address: str) -> bool:
-    """Say whether the etcd member at ``address`` passes ``etcdctl endpoint health``, run on the node ``by``."""
     command = [*ETCDCTL, f"--endpoints={address}:{CLIENT_PORT}", "endpoint", "health"]
     return not (await by.run(command, check=False)).status
 
@@ -136,7 +135,6 @@ async def _is_dead(by: Node, address: str) -> bool:
 
 
 async def _remove(by: Node, member: str) -> None:
-    """Remove the etcd member with the ID ``member``, by running etcdctl on the node ``by``."""
     await operate.change_members(by, [*ETCDCTL, "member", "remove", member], "etcdctl member remove")
 
 

@@ -216,7 +216,6 @@ async def enable(node: Node, names: Iterable[str]) -> None:
 
 
 def _without_etcd(deployment: Deployment, name: str) -> list[str]:
-    """Return the Patroni and vip-manager units of the machine ``name``."""
     return [unit for unit in units(deployment.topology, name) if unit != ETCD]
 
 
@@ -250,7 +249,6 @@ async def change_members(by: Node, argv: Sequence[str], what: str) -> Completed:
 
 
 async def _peer_scheme(node: Node) -> str:
-    """Return the scheme of the URL on which a member's configuration listens for its peers."""
     plain = await node.run(["grep", "-q", "^ETCD_LISTEN_PEER_URLS=.http:", ETCD_CONFIG], check=False)
     return "https" if plain.status else "http"
 
@@ -328,7 +326,6 @@ async def stop_copies(node: Node, chosen: Sequence[Instance]) -> None:
 
 
 async def _disable(node: Node, names: Iterable[str]) -> None:
-    """Stop and disable these systemd units on the node."""
     await node.run(
         ["env", "SYSTEMCTL_SKIP_SYSV=1", "systemctl", "disable", "--quiet", "--now", *names], timeout=STOP_S
     )
@@ -445,7 +442,6 @@ def hopeless(state: PatroniState, node: str | None) -> list[tuple[str, str]]:
 async def _copy_anew(
     deployment: Deployment, cluster: Cluster, state: PatroniState, note: Note, node: str | None
 ) -> bool:
-    """Run ``patronictl reinit`` for the unrepairable standbys (on ``node``, if given); return whether any exist."""
     standbys = hopeless(state, node)
     for name, where in standbys:
         note(f"reinitializing {name} on {where}")

@@ -188,7 +188,6 @@ async def wait_for_promotion(
 
 
 def _refuse_disagreement(state: PatroniState) -> None:
-    """Raise ``DeploymentError`` if the nodes' Patronis contradict each other about the cluster's state."""
     if state.disagreement:
         raise DeploymentError(state.disagreement, where=state.name, hint=CHECK_DCS, code="state-unknown")
 
@@ -234,7 +233,6 @@ async def take_out_of_standby(deployment: Deployment, cluster: Cluster, node: st
 
 
 def _select_running(instance: Instance, nodes: Sequence[str], online: Collection[str]) -> list[str]:
-    """Return those of an instance's ``nodes`` that are online; raise ``DeploymentError`` if there is none."""
     if selected := [name for name in nodes if name in online]:
         return selected
     what, hint = f"Patroni is not running on {' or '.join(nodes)}", f"run 'tuchanka restore {nodes[0]}'"

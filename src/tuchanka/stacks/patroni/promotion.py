@@ -92,7 +92,6 @@ class Race:
             )
 
     def _barring(self, node: str) -> str:
-        """Return the tag, such as ``nofailover``, that bars the node from promotion; empty if it has none."""
         return barring(self.members.get(node, {}).get("tags", {}))
 
     def _is_meant(self, node: str) -> bool:
@@ -129,7 +128,6 @@ class Race:
                 )
 
     def _ignores(self, name: str, kind: str) -> bool:
-        """Say whether Patroni's ``ignore_slots`` matches the replication slot with this name and type."""
         rules: Iterable[Value] = self.config.get("ignore_slots") or ()
         return any(rule.get("name", name) == name and rule.get("type", kind) == kind for rule in rules)
 

@@ -57,7 +57,6 @@ def read_files(files: Mapping[str, str]) -> list[Host]:
 
 
 def _patronis(host: Host) -> dict[str, Table]:
-    """Return scope → the configuration of each Patroni that the survey has found on the host."""
     configs = [json.loads(line) for line in host["patroni"].splitlines() if line.startswith("{")]
     return {patroni["scope"]: patroni for patroni in sorted(configs, key=lambda patroni: patroni["scope"])}
 

@@ -132,7 +132,6 @@ def node_files(topology: Topology, cluster: Cluster, name: str) -> dict[str, Fil
 
 
 def _render_link_watch(topology: Topology, cluster: Cluster, node: str) -> dict[str, File]:
-    """Return path → file of the daemon that watches the links of a node with a separate client network."""
     instances = [InstanceNames(instance) for instance in instances_on(cluster, node)]
     settings = replace(
         derive_link_settings(topology, node, settings_of(cluster).retry_timeout),
@@ -149,7 +148,6 @@ def dcs_parameters(instance: Instance) -> dict[str, str]:
 
 
 def _facts(topology: Topology, cluster: Cluster, instance: Instance, here: Node) -> dict[str, object]:
-    """Return the template variables that patroni.yml and vip-manager's settings share on the node ``here``."""
     return {
         "names": InstanceNames(instance),
         "instance": instance,
@@ -201,7 +199,6 @@ def vip_config(topology: Topology, cluster: Cluster, instance: Instance, here: N
 
 
 def _instance(topology: Topology, cluster: Cluster, instance: Instance, here: Node) -> dict[str, File]:
-    """Return path → file of an instance on the node ``here``: Patroni's and vip-manager's settings and units."""
     names, choose_python = InstanceNames(instance), CHOOSE_PYTHON if system_of(topology).has_old_python else ""
     check_start = f"{_render_copy_check('start', instance, here)} {names.guard_config}"
     own_drop_ins = f"{UNITS}/{names.patroni}.d"
@@ -267,7 +264,6 @@ def _render_copy_scripts(instance: Instance, here: Node) -> dict[str, File]:
 
 
 def _render_copy_check(verb: str, instance: Instance, here: Node) -> str:
-    """Return the command line of the program that checks the node's data directory on the occasion ``verb``."""
     paths = instance.paths
     return shlex.join([COPY_CHECK, verb, here.name, instance.name, str(paths.version), paths.data, paths.wal])
 

@@ -119,7 +119,6 @@ def report_script(topology: Topology, cluster: Cluster, node: str, *, thorough: 
 
 
 def _list_stack_probes(topology: Topology, cluster: Cluster, node: str) -> dict[str, str]:
-    """Return section → the command that asks systemd, etcd or Patroni's API, or lists the node's addresses."""
     etcdctl = f"etcdctl --dial-timeout={paced(1):g}s --command-timeout={paced(ETCD_S):g}s --write-out=json"
     members = endpoints(topology, cluster)
     probes = {
@@ -140,7 +139,6 @@ def _list_stack_probes(topology: Topology, cluster: Cluster, node: str) -> dict[
 
 
 def _list_readiness_sections(topology: Topology, cluster: Cluster, node: str) -> dict[str, str]:
-    """Return probe name → shell command that checks a node's directories, its copies, and their watchdog access."""
     sections = {"places": readiness.places(["/run"] if cluster.found else WRITTEN, FILLED)}
     etcd_ports = (CLIENT_PORT, PEER_PORT) if node in voters(topology, cluster) else ()
     for instance in instances_on(cluster, node):
@@ -339,7 +337,6 @@ def _name_etcd_leader(cluster: Cluster, etcd: EtcdView) -> str | None:
 
 
 def _list_unsynchronised(races: Iterable[Race]) -> tuple[str, ...]:
-    """Return the synchronous instances for which Patroni has named no synchronous standby."""
     instances = (race.names.instance for race in races if not race.sync.get("sync_standby"))
     return tuple(instance.name for instance in instances if instance.synchronous)
 
@@ -400,7 +397,6 @@ def _join_quorum(cluster: Cluster, reports: Mapping[str, NodeReport], etcd: Etcd
 
 
 def _join_vip(instance: Instance, reports: Mapping[str, NodeReport]) -> VipState:
-    """Return the nodes that hold an instance's primary VIP, and those that can't reach it."""
     vip = instance.primary_vip
     holders = tuple(name for name in instance.nodes if str(vip.address) in reports[name].addresses)
     state = VipState(vip.name, str(vip.address), instance.name, "primary", holders)
@@ -439,7 +435,6 @@ def _join_instance(
 
 
 def _get_patroni_state(race: Race, node: str) -> str:
-    """Return the state that a node's Patroni has written to the DCS, such as ``running``; empty without an entry."""
     return str(race.members.get(node, {}).get("state", ""))
 
 

@@ -54,5 +54,4 @@ async def give_revocations(deployment: Deployment, cluster: Cluster, machine: No
 
 
 def _list_revoked(deployment: Deployment, cluster: Cluster) -> list[Path]:
-    """Return the files of the cluster's revoked node certificates in the deployment's secrets directory."""
     return sorted(deployment.folder.secrets.glob(f"patroni_{cluster.name}.revoked.*"))

@@ -74,7 +74,6 @@ class NodeView:
 
 
 async def _inspect_node(machine: Node, cluster: Cluster, timing: Timing) -> NodeView:
-    """Read a node's corosync.conf, Corosync's running timeouts, and which of tuchanka's Pacemaker add-ons it has."""
     sections = installed.SECTIONS | {
         "cmap": limited(ASK_S, "corosync-cmapctl runtime.config.totem."),
         "device": limited(ASK_S, "corosync-qdevice-tool -sv"),
@@ -131,7 +130,6 @@ def _adjust_helpers(
 
 
 def _list_stale(view: NodeView, timing: Timing) -> list[str]:
-    """Return the timeouts with which Corosync or its quorum device runs, and that differ from ``timing``."""
     return [key for key, value in view.running.items() if value != getattr(timing, key)]
 
 

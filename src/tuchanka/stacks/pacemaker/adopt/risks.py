@@ -62,7 +62,6 @@ def _check_name_resolution(account: Account, corosync: Corosync) -> Iterator[Pro
 
 
 def _check_corosync(account: Account, corosync: Corosync, cib: Cib) -> Iterator[Problem]:
-    """Yield a missing tie-breaker of two nodes, nodes that can't communicate, and unloaded edits of corosync.conf."""
     survives_alone = corosync.witness or corosync.tie_breaker or corosync.number("quorum.two_node", 0)
     if len(corosync.nodes) == 2 and not survives_alone:
         yield report_risk(
@@ -91,7 +90,6 @@ def _check_corosync(account: Account, corosync: Corosync, cib: Cib) -> Iterator[
 
 
 def _check_boot_units(account: Account) -> Iterator[Problem]:
-    """Yield the nodes that start Corosync at boot, but not Pacemaker."""
     for node, host in account.hosts.items():
         if (units := host["on boot"].split()) and "pacemaker" not in units:
             what = (
@@ -103,7 +101,6 @@ def _check_boot_units(account: Account) -> Iterator[Problem]:
 
 
 def _check_fencing(account: Account, cib: Cib) -> Iterator[Problem]:
-    """Yield an ignored quorum, fencing devices for unknown nodes, and nodes that lack the sbd which is relied on."""
     if cib.properties.get("no-quorum-policy") == "ignore":
         what = "no-quorum-policy=ignore: a node that is cut off keeps or promotes a primary, and fences the others"
         yield report_risk(
@@ -126,7 +123,6 @@ def _check_fencing(account: Account, cib: Cib) -> Iterator[Problem]:
 
 
 def _check_database_resource(account: Account, cib: Cib, database: Database) -> Iterator[Problem]:
-    """Yield what keeps a PostgreSQL resource from failing over: its monitor, master_ip, notifications or standbys."""
     name, clone = database.name, database.clone.get("id")
     if not cib.operation(database.primitive, "monitor", promoted=True)[0]:
         what = f"{name} has no monitor for the role Promoted: a crash of the primary would go unnoticed"

@@ -52,7 +52,6 @@ def read(cluster: Cluster, node: str, text: str, watchdog: str) -> NodeFacts:
 
 
 def _quorum(cluster: Cluster, text: str) -> QuorumFacts | None:
-    """Parse the output of ``corosync-quorumtool -s``; ``None`` if it is empty."""
     if not text:
         return None
     quorum = read_quorum(text, witness=cluster.witness)

@@ -66,7 +66,6 @@ def _render_last_write(cluster: Cluster, node: str) -> str:
 
 
 def _render_fencing_search(cluster: Cluster) -> str:
-    """Return the shell command that prints the lines of a node's journal which match the rules for fencings."""
     units = ("pacemaker-fenced", *agent_names(cluster))
     chosen = [f"--identifier={unit}" for unit in units]
     grep = f"--grep={join_messages(FENCINGS)}"

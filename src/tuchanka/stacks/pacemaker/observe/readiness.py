@@ -121,7 +121,6 @@ def sections(cluster: Cluster, node: str) -> dict[str, str]:
 
 
 def _list_instance_sections(cluster: Cluster, instance: Instance, node: str) -> dict[str, str]:
-    """Return section → shell command, for the thorough checks of an instance's copy on a node."""
     # It connects, and asks nothing: what a standby asks is written to the server's log.
     login = f"port={instance.port} dbname=replication replication=true connect_timeout={paced(2):.0f}"
     user = f'" user=${{prefix}}{REPLICATOR} passfile={locate_pgpass("${prefix}")}"'
@@ -319,7 +318,6 @@ def findings(
 
 
 def _check_replication_logins(inspection: Inspected, inspected: Mapping[str, Inspected]) -> Iterator[Finding]:
-    """Yield a finding for each peer from which a copy could not stream, because the login or the network fails."""
     for peer, error in inspection.logins.items():
         cause = next(((code, hint) for pattern, code, hint in LOGIN if re.search(pattern, error)), None)
         if cause:

@@ -174,7 +174,6 @@ def find_incomplete(cluster: Cluster, reports: dict[str, NodeReport]) -> Iterato
 
 
 def _in_our_names(journal: str, cluster: Cluster) -> str:
-    """Return journal text with Pacemaker's node names replaced by the topology's."""
     names = cluster.node_names
     return re.sub(r"[\w.-]+", lambda word: names.get(word[0], word[0]), journal) if names else journal
 
@@ -221,7 +220,6 @@ def add_rings(cluster: Cluster, links: tuple[LinkState, ...], rings: str) -> tup
 def _node(
     cluster: Cluster, name: str, look: NodeReport, view: CrmView, instances: tuple[InstanceState, ...]
 ) -> PacemakerNode:
-    """Return the state of the node ``name``, from its own status report ``look`` and crm_mon's ``view``."""
     serving = {state.name: state.writable_primary for state in instances if state.copy(name)}
     primaries = {instance: copy.node if copy else "" for instance, copy in serving.items()}
     member, rejoin = view.nodes.get(name), correct_report(parse_report(look.rejoin), name, primaries)

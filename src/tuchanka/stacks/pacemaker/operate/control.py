@@ -262,7 +262,6 @@ async def set_maintenance(
 
 
 def _find_stopped_proxy_vip(state: PacemakerState) -> str:
-    """Say which VIP of proxies is on no node; empty if there is none. Pure."""
     return next((f"{vip.name} is not started" for vip in state.vips if vip.role == "proxy" and not vip.nodes), "")
 
 

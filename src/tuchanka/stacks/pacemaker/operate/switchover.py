@@ -86,7 +86,6 @@ def list_hand_overs(state: PacemakerState, cluster: Cluster, node: str) -> list[
 
 
 def _against_any(state: PacemakerState, seen: InstanceState) -> Iterator[str]:
-    """Yield the reasons that forbid any switchover of the instance ``seen``, whichever standby is the target."""
     if not state.running:
         yield "the cluster is not running on any node"
     if not state.quorum.quorate:
@@ -116,7 +115,6 @@ def unfitness(state: ClusterState, instance: str, copy: Copy) -> str:
 
 
 def _rank(copy: Copy, instance: Instance) -> tuple[bool, bool, bool, int]:
-    """Return a sort key that puts the best switchover target first: caught up, home, synchronous, least lag."""
     lag = copy.lag_bytes or 0
     return (lag > CAUGHT_UP_BYTES, copy.node != instance.home, copy.sync_state not in {"sync", "quorum"}, lag)
 
@@ -378,7 +376,6 @@ async def _taken_over(deployment: Deployment, cluster: Cluster, switch: Switch, 
 
 
 async def _accepts_writes(deployment: Deployment, cluster: Cluster, switch: Switch) -> bool:
-    """Say whether the target's server has left recovery; false if it does not answer."""
     instance = cluster.instance(switch.instance)
     machine, programs = deployment.machine(switch.target), instance.paths.programs
     question = "select pg_is_in_recovery();\n"

@@ -59,7 +59,6 @@ async def move_vote(
 
 
 async def _stop_device(node: Node) -> None:
-    """Stop corosync-qdevice on a node; raise ``DeploymentError`` if that fails, or the quorum needs its vote."""
     done = await node.run(["sh", "-ec", STOP, QDEVICE], timeout=START_S, check=False)
     if done.status:
         why = "the nodes would lose quorum" if done.status == NEEDS_VOTE else done.stderr.strip()

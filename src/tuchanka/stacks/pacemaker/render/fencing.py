@@ -125,5 +125,4 @@ def _with_password(cluster: Cluster, node: str) -> tuple[FencingDevice, ...]:
 
 
 def _secret(device: FencingDevice) -> str:
-    """Return the path of the file on a node that holds the fencing device's password."""
     return f"{SECRETS}/{device.node}.password"

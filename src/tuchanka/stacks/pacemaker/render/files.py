@@ -252,7 +252,6 @@ def look_files(topology: Topology, machine: str) -> dict[str, File]:
 
 
 def _jobs(cluster: Cluster, node: str) -> dict[str, str]:
-    """Return section → the shell command that queries pg_cron's jobs, for each instance on the node with pg_cron."""
     return {
         jobs_section(instance.name): limited(
             JOBS_S, f"{AS_POSTGRES} {shlex.join(argv)} <<'END' || echo unread{QUERY}END"

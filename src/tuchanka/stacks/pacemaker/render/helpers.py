@@ -171,12 +171,10 @@ def text(name: str) -> str:
 
 
 def _as_they_are(*paths: str) -> dict[str, File]:
-    """Return path → the unchanged file of the same base name in the package ``tuchanka.node.agent``."""
     return {path: File(text(path.rpartition("/")[2])) for path in paths}
 
 
 def _program(name: str) -> File:
-    """Return the file ``name`` of the package ``tuchanka.node.agent`` as an executable."""
     return File(text(name), mode=0o755)
 
 

@@ -79,7 +79,6 @@ def render_pair_files(cluster: Cluster, node: str, timing: Timing) -> dict[str, 
 
 
 def _render_settings(cluster: Cluster, instance: Instance, node: str, timing: Timing) -> str:
-    """Return the node's settings file for pair-keeper, the daemon that manages a two-node synchronous instance."""
     peer = cluster.node(next((name for name in instance.nodes if name != node), node))
     settings = Settings(
         instance=instance.name,

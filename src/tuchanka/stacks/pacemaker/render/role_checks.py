@@ -43,7 +43,6 @@ def render_role_check_files(cluster: Cluster, node: str) -> dict[str, File]:
 
 
 def _render_settings(cluster: Cluster, instance: Instance, node: str) -> str:
-    """Return the JSON settings of the HTTP service that reports whether ``node`` has the instance's primary."""
     settings = {
         "instance": instance.name,
         "node": node,

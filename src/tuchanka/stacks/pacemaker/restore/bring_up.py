@@ -89,12 +89,10 @@ async def _settle_or_start_anew(deployment: Deployment, cluster: Cluster, progre
 
 
 def _may_power_cycle(deployment: Deployment, cluster: Cluster, state: PacemakerState) -> bool:
-    """Say whether no copy can be accepting writes, and the power of all nodes can be switched."""
     return not may_serve(state) and all(isinstance(node, Power) for node in deployment.nodes(cluster))
 
 
 async def _power_cycle(deployment: Deployment, cluster: Cluster, progress: Progress) -> PacemakerState:
-    """Power all nodes off and on, start the cluster from its most advanced copies, and return its new state."""
     nodes = deployment.nodes(cluster)
     with progress.step("power cycle", cluster.name):
         await together(*(node.power_off() for node in nodes if isinstance(node, Power)))

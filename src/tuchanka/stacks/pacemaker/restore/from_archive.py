@@ -54,11 +54,9 @@ class PacemakerSwap:
 
     @property
     def _nodes(self) -> list[Node]:
-        """The cluster's nodes without the unreachable ones (``away``)."""
         return [node for node in self.deployment.nodes(self.cluster) if node.name not in self.away]
 
     def _list_nodes(self, copy: Refill) -> tuple[str, ...]:
-        """Return the names of the reachable nodes of the instance that ``copy`` is recovered for."""
         return leave_nodes_out(self.cluster.instance(copy.instance), self.away).nodes
 
     def _list_others(self) -> list[tuple[str, str]]:

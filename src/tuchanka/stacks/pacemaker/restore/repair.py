@@ -156,7 +156,6 @@ class RemoteRestorer(Restorer):
         return await read_primary(self.machine, kept, copy, done.stdout, archived=self._is_archived(kept))
 
     def _is_archived(self, kept: KeptInstance) -> bool:
-        """Say whether the instance ``kept`` archives its WAL."""
         return self.deployment.topology.archive is not None and self.cluster.instance(kept.name).archive
 
     async def ask_position(self, kept: KeptInstance, primary: str) -> str:

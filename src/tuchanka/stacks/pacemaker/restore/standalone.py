@@ -68,7 +68,6 @@ async def plan(deployment: Deployment, cluster: Cluster, node: str) -> Restore:
 
 
 async def _carry_out(machine: Node, cluster: Cluster, progress: Progress) -> None:
-    """Stop the cluster stack on the machine, and promote each of its copies outside Pacemaker."""
     with progress.step("stop", machine.name):
         await stop_node(cluster, machine)
     for instance in (instance for instance in cluster.instances if machine.name in instance.nodes):

@@ -66,7 +66,6 @@ def timing_with_exact_watchdogs(topology: Topology, cluster: Cluster) -> Timing:
 
 
 def _find_violations(timing: Timing) -> set[str]:
-    """Return the names of the rules that the timeouts violate."""
     return {rule.name for rule in rules(timing) if not rule.holds}
 
 
@@ -187,7 +186,6 @@ def _as_made(topology: Topology, *, needs_witness: bool) -> dict[str, Any]:
 
 
 def _value(source: str, key: str, value: object) -> int:
-    """Return a ``[timing]`` value as an integer; raise ``TopologyError`` for an unknown key or invalid value."""
     # ``object`` on purpose: a Topology built by hand may carry anything.
     if key not in KEYS:
         near = difflib.get_close_matches(key, KEYS, n=1)

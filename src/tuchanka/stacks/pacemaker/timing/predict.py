@@ -213,7 +213,6 @@ def _predict_self_fence(timing: Timing) -> tuple[Phase, ...]:
 
 
 def _predict_detection_by_monitor(timing: Timing) -> Phase:
-    """Return the phase until the primary's next monitor action detects a failure."""
     return Phase(
         "detected",
         timing.monitor_primary_s / 2 + NOTICED_S,

@@ -77,7 +77,6 @@ async def compare(deployment: Deployment, cluster: Cluster, found: Topology) -> 
 
 
 async def _edit(deployment: Deployment, instance: Instance, changes: Mapping[str, str], kept: str) -> None:
-    """Apply ``changes`` with ``patronictl edit-config``, after saving the old values in the directory ``kept``."""
     machine = deployment.machine(instance.nodes[0])
     await keep_file_of_postgres(machine, kept, f"{instance.paths.data}/{CACHE}")
     words = [f"--set={key}={value}" for key, value in changes.items()]
