@@ -38,7 +38,6 @@ from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import PATIENCE_S, Side, blockers, let_in, patiently
 from tuchanka.manage.moves.statements import NAME, OURS, PUBLISHED, passing_slot
 from tuchanka.migrations.moves import CONVERT_KEYLESS
-from tuchanka.node.postgres.long_work import psql_long
 from tuchanka.node.postgres.psql import psql
 
 # --- What a database gets so that another can follow it, and how that is taken back while clients go on
@@ -274,11 +273,9 @@ async def let_follow(side: Side, database: str, note: Note, *, generated: bool) 
 
     ``generated``: whether a generated column rules out REPLICA IDENTITY FULL.
     """
-    await psql_long(
-        side.machine, side.port, OURS + HOLD + STEPS, database=database, what="the preparation of the schema"
-    )
+    await side.psql_long(OURS + HOLD + STEPS, database, what="the preparation of the schema")
     end = time.monotonic() + PATIENCE_S
-    while sessions := (await psql(side.machine, side.port, CONCURRENT, database=database)).stdout.splitlines():
+    while sessions := await side.ask(CONCURRENT, database):
         note(f"waits for {'; '.join(sessions)}")
         if time.monotonic() > end:
             raise DeadlineExceeded(f"concurrent schema changes have not ended: {sessions[0]}", where=database)
@@ -304,12 +301,11 @@ async def complete_keys(side: Side, database: str, note: Note) -> None:
 
 async def strip_database(side: Side, database: str, note: Note) -> None:
     """Remove a move's publication, DDL block and schema from a database, and undo its changes to the tables."""
-    schema_count = (await psql(side.machine, side.port, EQUIPPED, database=database)).stdout.strip()
+    schema_count = (await side.psql(EQUIPPED, database)).strip()
     if schema_count != "0":
-        await psql(side.machine, side.port, f"{OURS}drop publication if exists {NAME};\n", database=database)
+        await side.psql(f"{OURS}drop publication if exists {NAME};\n", database)
         await do_steps(side, database, UNDO, note)
-        taken_back = OURS + STRIP + replicate_no_more(database)
-        await psql_long(side.machine, side.port, taken_back, database=database, what="the cleanup of the schema")
+        await side.psql_long(OURS + STRIP + replicate_no_more(database), database, what="the cleanup of the schema")
 
 
 async def do_steps(side: Side, database: str, steps: str, note: Note, *, due: str = AT_ONCE) -> None:
@@ -318,14 +314,10 @@ async def do_steps(side: Side, database: str, steps: str, note: Note, *, due: st
     Raises:
         DeadlineExceeded: a table was in use without a pause.
     """
-    await psql_long(
-        side.machine, side.port, OURS + STEPS + steps, database=database, what="the planning of the schema changes"
-    )
+    await side.psql_long(OURS + STEPS + steps, database, what="the planning of the schema changes")
     end = time.monotonic() + PATIENCE_S
     doing = OURS + DO.format(due=due)
-    while left := (
-        await psql_long(side.machine, side.port, doing, database=database, what="a schema change", still_s=PATIENCE_S)
-    ).stdout:
+    while left := await side.psql_long(doing, database, what="a schema change", still_s=PATIENCE_S):
         first, *more = left.splitlines()
         what = f"{first}" + (f" and {len(more)} more" if more else "")
         note(f"{what}: waiting until no session uses it")
@@ -373,22 +365,22 @@ async def copy_anew(deployment: Deployment, move: Move, publisher: Side, subscri
     await let_in(deployment, publisher, subscriber)
     await let_in(deployment, subscriber, publisher)
     for one in move.databases:
-        await psql(publisher.machine, publisher.port, let_replicate(one))
+        await publisher.psql(let_replicate(one))
     of_source, made = await make_alike(publisher, subscriber, move)
     await remove_followers(subscriber, move.databases)
     await forget_slots(publisher, move.databases)
-    system = (await psql(subscriber.machine, subscriber.port, SYSTEM)).stdout.strip()
+    system = (await subscriber.psql(SYSTEM)).strip()
     generated = max(publisher.paths.version, subscriber.paths.version) >= GENERATED_SINCE
     for database in move.databases:
         slot = sql.slot(database, subscriber.name)
         await let_follow(publisher, database, note, generated=generated)
-        await patiently(publisher, database, sql.OURS + sql.followed_by(system) + sql.make_slot(slot), note)
+        await patiently(publisher, database, OURS + sql.followed_by(system) + sql.make_slot(slot), note)
         await make_database(publisher, subscriber, database, of_source)
         await silence(subscriber, database, empty=True)
         follow = sql.subscribe(slot, publisher.connection(database), copy=True)
         # A dump leaves out that an extension's tables are published.
-        begin = sql.OURS + PUBLISH + sql.EMPTY + follow
-        await psql_long(subscriber.machine, subscriber.port, begin, database=database, what="the subscription")
+        begin = OURS + PUBLISH + sql.EMPTY + follow
+        await subscriber.psql_long(begin, database, what="the subscription")
     return made.known
 
 
@@ -403,14 +395,14 @@ async def make_alike(serving: Side, following: Side, move: Move) -> tuple[Global
     theirs, ours = await together(read_globals(serving), read_globals(following))
     outcome = alike(theirs, ours, move.known or Known(), whole=move.upgrades)
     if outcome.steps:
-        output = (await psql(following.machine, following.port, carry_out(outcome.steps))).stdout
+        output = await following.psql(carry_out(outcome.steps))
         outcome = replace(outcome, kept=(*outcome.kept, *failures(output)))
     return theirs, outcome
 
 
 async def read_globals(side: Side) -> Globals:
     """Return the server's global objects: its roles, privileges and settings."""
-    return parse((await psql(side.machine, side.port, READ)).stdout)
+    return parse(await side.psql(READ))
 
 
 async def remove_followers(side: Side, databases: Collection[str]) -> None:
@@ -420,10 +412,10 @@ async def remove_followers(side: Side, databases: Collection[str]) -> None:
         DeploymentError: a database still has subscribers, serves, or was opened, and may have rows that the other
             side lacks. Nothing is removed.
     """
-    if fed := (await psql(side.machine, side.port, sql.fed_by(databases))).stdout.splitlines():
+    if fed := await side.ask(sql.fed_by(databases)):
         hint = "point those subscribers at the active instance, or drop their subscriptions"
         raise DeploymentError(f"still has subscribers on the slots {', '.join(fed)}", where=side.name, hint=hint)
-    if served := (await psql(side.machine, side.port, not_following(databases))).stdout.splitlines():
+    if served := await side.ask(not_following(databases)):
         what = f"accepts clients in {', '.join(served)}, whose writes would be lost"
         hint = (
             "save those writes, then run in psql: alter database … connection limit 0; "
@@ -435,15 +427,14 @@ async def remove_followers(side: Side, databases: Collection[str]) -> None:
 
 async def remove(side: Side, databases: Collection[str]) -> None:
     """Drop those of the databases that exist on this side, with their subscriptions and sessions."""
-    question = "select datname, datallowconn from pg_database;\n"
-    rows = (row.rpartition("|") for row in (await psql(side.machine, side.port, question)).stdout.splitlines())
+    rows = (row.rpartition("|") for row in await side.ask("select datname, datallowconn from pg_database;\n"))
     allows_connections = {name: allows for name, _, allows in rows}
     for database in databases:
         if database in allows_connections:
             # A subscription keeps its database. One that was never finished has none.
             if allows_connections[database] == "t":
-                await psql(side.machine, side.port, sql.OURS + sql.UNSUBSCRIBE, database=database)
-            await psql(side.machine, side.port, f"drop database {identifier(database)} with (force);\n")
+                await side.psql(OURS + sql.UNSUBSCRIBE, database)
+            await side.psql(f"drop database {identifier(database)} with (force);\n")
 
 
 async def forget_slots(side: Side, databases: Collection[str]) -> None:
@@ -454,18 +445,16 @@ async def forget_slots(side: Side, databases: Collection[str]) -> None:
         with contextlib.suppress(MachineError, DeadlineExceeded):
             await psql(node, side.port, sql.drop_slots(databases))
 
-    existing = (await psql(side.machine, side.port, "select datname from pg_database;\n")).stdout.splitlines()
+    existing = await side.ask("select datname from pg_database;\n")
     for database in sorted({*databases} & {*existing}):
-        await psql(side.machine, side.port, sql.DROP_SYNC_SLOTS, database=database)
+        await side.psql(sql.DROP_SYNC_SLOTS, database)
     await together(*map(one, (side.machine, *side.others)))
 
 
 async def tables(subscriber: Side, databases: Collection[str]) -> Copied:
     """Return the progress of the subscriber's initial table copy, summed over the databases."""
-    answers = await together(
-        *(psql(subscriber.machine, subscriber.port, sql.TABLES, database=entry) for entry in databases)
-    )
-    counts = [answer.stdout.strip().split("|") for answer in answers]
+    answers = await together(*(subscriber.psql(sql.TABLES, entry) for entry in databases))
+    counts = [answer.strip().split("|") for answer in answers]
     left, total = (sum(int(entry[at]) for entry in counts) for at in (0, 1))
     return Copied(left, total, all(entry[2] == "t" for entry in counts))
 
@@ -490,13 +479,13 @@ async def wait_copied(
         if state.whole:
             break
         left, total = state.left, state.tables
-        copied = int((await psql(subscriber.machine, subscriber.port, COPIED)).stdout)
+        copied = int(await subscriber.psql(COPIED))
         note(await gauge.measure() or f"{total - left} of {total} tables")
         if (left, copied) != last:
             last, since, least_behind = (left, copied), time.monotonic(), math.inf
         elif why := await broken():
             raise DeploymentError(why, where=subscriber.name)
-        elif (behind := int((await psql(publisher.machine, publisher.port, UNAPPLIED)).stdout)) < least_behind:
+        elif (behind := int(await publisher.psql(UNAPPLIED))) < least_behind:
             since, least_behind = time.monotonic(), behind
         elif others := await blockers(publisher):
             since = time.monotonic()
@@ -508,21 +497,13 @@ async def wait_copied(
         await asyncio.sleep(LOOK_S)
     for database in databases:
         await complete_keys(subscriber, database, note)
-        await psql_long(
-            subscriber.machine, subscriber.port, sql.OURS + sql.ANALYZE, database=database, what="ANALYZE"
-        )
+        await subscriber.psql_long(OURS + sql.ANALYZE, database, what="ANALYZE")
         await fill_views(publisher, subscriber, database, note)
 
 
 async def fill_views(publisher: Side, subscriber: Side, database: str, note: Note) -> None:
     """Refresh the subscriber's materialized views that are populated on the publisher, and empty the others."""
-    views = (await psql(publisher.machine, publisher.port, sql.OURS + sql.FILLED, database=database)).stdout
+    views = await publisher.psql(OURS + sql.FILLED, database)
     if views:
         note(f"{database}: refreshes materialized views")
-        await psql_long(
-            subscriber.machine,
-            subscriber.port,
-            sql.OURS + views + sql.FILL,
-            database=database,
-            what="the refresh of the materialized views",
-        )
+        await subscriber.psql_long(OURS + views + sql.FILL, database, what="the refresh of the materialized views")

@@ -10,7 +10,7 @@ from tuchanka.base.connections import format_environment
 from tuchanka.manage.moves.global_objects import Globals, create_database
 from tuchanka.manage.moves.side import Side
 from tuchanka.manage.moves.statements import OURS
-from tuchanka.node.postgres.long_work import psql_long, run_long
+from tuchanka.node.postgres.long_work import run_long
 from tuchanka.node.postgres.psql import command, dbname
 
 # The dump is in the database's own encoding, and has bytes that are none where that is SQL_ASCII.
@@ -23,9 +23,7 @@ async def make_database(source: Side, target: Side, database: str, of_source: Gl
     Raises:
         CommandFailed: it can't be made there; psql's line says why.
     """
-    await psql_long(
-        target.machine, target.port, create_database(database, of_source.databases[database]), what="CREATE DATABASE"
-    )
+    await target.psql_long(create_database(database, of_source.databases[database]), what="CREATE DATABASE")
     text = await dump_schema(source, target, database)
     making = ["env", format_environment(session_replication_role="replica"), *command(target.port, database)]
     await run_long(target.machine, making, stdin=text, user="postgres", port=target.port, what="the schema's restore")
@@ -37,11 +35,7 @@ async def dump_schema(source: Side, target: Side, database: str, *options: str) 
     dumping += ["-p", str(source.port), "--", dbname(database)]
     dump = await run_long(source.machine, [*AS_BYTES, *dumping], user="postgres", port=source.port, what="pg_dump")
     text = base64.b64decode(dump.stdout)
-    children = (
-        await psql_long(
-            source.machine, source.port, OURS + CHILDREN, database=database, what="the listing of the partitions"
-        )
-    ).stdout
+    children = await source.psql_long(OURS + CHILDREN, database, what="the listing of the partitions")
     return adapted(text, json.loads(children), older=target.paths.version < source.paths.version)
 
 

@@ -40,7 +40,6 @@ from tuchanka.manage.moves.hand_over import (
 )
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import Side, databases_of, side_of
-from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.session import session
 
 FAILOVER_S = 180.0
@@ -79,17 +78,14 @@ async def broken(move: Move, publisher: Side, subscriber: Side) -> str:
     So replication ends when either primary changes.
     """
     for side in (publisher, subscriber):
-        if side.timeline != move.timelines.get(side.name):
-            return (
-                f"{side.name} has changed its primary since the copy began"
-                if side.name in move.timelines
-                else "not begun yet"
-            )
+        if side.name not in move.timelines:
+            return "not begun yet"
+        if side.timeline != move.timelines[side.name]:
+            return f"{side.name} has changed its primary since the copy began"
     wanted = {sql.slot(database, subscriber.name) for database in move.databases}
-    lines = (await psql(publisher.machine, publisher.port, SLOTS)).stdout.splitlines()
-    return (
-        "" if wanted <= set(lines) else f"{publisher.name} no longer has all of the WAL that {subscriber.name} lacks"
-    )
+    if wanted <= set(await publisher.ask(SLOTS)):
+        return ""
+    return f"{publisher.name} no longer has all of the WAL that {subscriber.name} lacks"
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,9 +111,9 @@ async def standing(deployment: Deployment, move: Move) -> Standing:
     if wrong:
         return Standing(move, wrong, 0, 0, 0)
     copied = await tables(subscriber, move.databases)
-    behind = await psql(publisher.machine, publisher.port, BEHIND)
+    behind = await publisher.psql(BEHIND)
     delay_s = await _delay(publisher, subscriber, move.databases[0]) if copied.whole else None
-    return Standing(move, "", copied.left, copied.tables, int(behind.stdout), delay_s)
+    return Standing(move, "", copied.left, copied.tables, int(behind), delay_s)
 
 
 async def _delay(publisher: Side, subscriber: Side, database: str) -> float | None:
@@ -229,11 +225,8 @@ async def with_marks(deployment: Deployment, move: Move) -> Move:
     if move.known is not None:
         return move
     following = await side_of(deployment, move.following)
-    existing = (
-        await psql(following.machine, following.port, "select datname from pg_database;\n")
-    ).stdout.splitlines()
-    marks = let_follow([name for name in move.databases if name in existing])
-    await psql(following.machine, following.port, marks)
+    existing = await following.ask("select datname from pg_database;\n")
+    await following.psql(let_follow(name for name in move.databases if name in existing))
     move = replace(move, known=Known())
     record.write(deployment.path, move)
     return move
@@ -242,12 +235,12 @@ async def with_marks(deployment: Deployment, move: Move) -> Move:
 async def take_back(deployment: Deployment, move: Move) -> None:
     """Roll back a failed cutover: reopen the old side's databases and jobs, and keep the other side a subscriber."""
     old = await side_of(deployment, move.serving)
-    await psql(old.machine, old.port, sql.limit(move.limits.items()))
+    await old.psql(sql.limit(move.limits.items()))
     await wake_jobs(old, move.jobs)
     # Where the server has gone, its slots have too, or the next hand-over drops them.
     with suppress(TuchankaError):
         new = await side_of(deployment, move.following)
-        await psql(new.machine, new.port, let_follow(move.databases))
+        await new.psql(let_follow(move.databases))
         await forget_slots(new, move.databases)
         for database in move.databases:
             await silence(new, database)
@@ -280,7 +273,7 @@ async def prepare(move: Move, old: Side, new: Side, progress: Progress) -> Move:
             async with session(old.machine, old.port, "postgres") as admin:
                 await must_have_no_more(old, admin, move)
         # Who may connect may have changed since the copy began.
-        await psql(old.machine, old.port, "".join(map(let_replicate, move.databases)))
+        await old.psql("".join(map(let_replicate, move.databases)))
         await make_slots_back(old, new, move.databases, note)
         _, done = await make_alike(old, new, move)
         for database in move.databases:
@@ -325,15 +318,15 @@ async def turn_round(deployment: Deployment, move: Move, old: Side, new: Side) -
     Also closes the databases on ``old``, and starts the pg_cron jobs on ``new``. Records and returns the updated
     move.
     """
-    await psql(old.machine, old.port, sql.close(move.databases) + let_follow(move.databases))
+    await old.psql(sql.close(move.databases) + let_follow(move.databases))
     for database in move.databases:
-        await psql(new.machine, new.port, sql.OURS + sql.UNSUBSCRIBE, database=database)
+        await new.psql(sql.OURS + sql.UNSUBSCRIBE, database)
     await forget_slots(old, move.databases)
     for database in move.databases:
         await silence(old, database)
         slot, connection = sql.slot(database, old.name), new.connection(database)
         back = sql.UNSUBSCRIBE + sql.subscribe(slot, connection, copy=False)
-        await psql(old.machine, old.port, sql.OURS + back, database=database)
+        await old.psql(sql.OURS + back, database)
     await wake_jobs(new, move.jobs)
     timelines = {side.name: side.timeline for side in (old, new)}
     known = move.turned or Known()
@@ -401,10 +394,10 @@ async def end_revived(deployment: Deployment, instance: str) -> tuple[str, ...]:
     moving = {
         name for move in record.read_all(deployment.path) if instance in move.instances for name in move.databases
     }
-    databases = sorted({*(await psql(side.machine, side.port, OPEN)).stdout.splitlines()} - moving)
-    copies = (await psql(side.machine, side.port, marked_as_following(databases))).stdout.splitlines()
+    databases = sorted({*await side.ask(OPEN)} - moving)
+    copies = await side.ask(marked_as_following(databases))
     for database in databases:
-        await psql(side.machine, side.port, sql.OURS + sql.UNSUBSCRIBE, database=database)
+        await side.psql(sql.OURS + sql.UNSUBSCRIBE, database)
         await strip_database(side, database, lambda _: None)
     return tuple(
         f"{name} was the inactive copy of a move at that time, so it rejects connections and may lack rows"

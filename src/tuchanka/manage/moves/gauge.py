@@ -5,7 +5,6 @@ from collections.abc import Collection
 
 from tuchanka.base.quoting import literal
 from tuchanka.manage.moves.side import Side
-from tuchanka.node.postgres.long_work import psql_long
 from tuchanka.node.postgres.work_state import Measurement, make_state
 
 EVERY_S = 3.0
@@ -36,8 +35,4 @@ class Gauge:
         return self._last
 
     async def _ask_size(self, side: Side) -> int:
-        return int(
-            (
-                await psql_long(side.machine, side.port, self._question, what="the measurement of the copy's size")
-            ).stdout
-        )
+        return int(await side.psql_long(self._question, what="the measurement of the copy's size"))

@@ -10,7 +10,6 @@ from tuchanka.manage.moves.global_objects import following
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import Side
 from tuchanka.manage.moves.statements import TABLES_OF_USERS
-from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.logins import Login, is_refused
 from tuchanka.postgres.proxy_access import list_client_rules
 from tuchanka.postgres.proxy_rules import PLAIN, TLS
@@ -83,10 +82,10 @@ async def must_serve(serving: Side, move: Move) -> None:
         DeploymentError: one was dropped, renamed, or set back to when it was a copy.
     """
     only = f"and {move.following} may have the only copy of its rows"
-    if gone := sorted({*move.databases} - {*await _lines(serving, DATABASES)}):
+    if gone := sorted({*move.databases} - {*await serving.ask(DATABASES)}):
         hint = "restore the database, or create an empty database of that name to abandon the data"
         raise DeploymentError(f"no longer has {gone[0]}, {only}", where=serving.name, hint=hint)
-    if copies := await _lines(serving, following(move.databases)):
+    if copies := await serving.ask(following(move.databases)):
         hint = "restore the instance to a time after the cutover"
         raise DeploymentError(
             f"has {copies[0]} in its state from before the cutover, {only}", where=serving.name, hint=hint
@@ -105,7 +104,3 @@ async def must_have_no_more(serving: Side, admin: Session, move: Move) -> None:
     if more:
         hint = f"dump and drop these objects, or stay on this version with 'tuchanka move finish {move.name}'"
         raise DeploymentError(f"has {', '.join(more)}, which the other version lacks", where=move.serving, hint=hint)
-
-
-async def _lines(side: Side, question: str) -> list[str]:
-    return (await psql(side.machine, side.port, question)).stdout.splitlines()

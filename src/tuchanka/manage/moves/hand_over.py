@@ -30,7 +30,7 @@ from tuchanka.manage.moves.record import Job, Move
 from tuchanka.manage.moves.side import Side, patiently
 from tuchanka.manage.moves.statements import MARK, PIN, USER_TABLES, wait_for_mark
 from tuchanka.migrations.moves import is_opened_without_marks
-from tuchanka.node.postgres.psql import ANSWER_S, psql
+from tuchanka.node.postgres.psql import ANSWER_S
 from tuchanka.postgres.session import Session, session
 
 # --- The jobs of pg_cron: they go along with their databases, and rest during the cut, for they would write on
@@ -52,8 +52,7 @@ async def active_jobs(side: Side, databases: Collection[str]) -> tuple[Job, ...]
 
 async def _jobs(side: Side, query: str) -> list[Job]:
     """Run a query on cron.job that gives one JSON object per row, and return them; none without pg_cron."""
-    result = await psql(side.machine, side.port, _IF_THERE.format(what=literal(query)))
-    return [json.loads(line) for line in result.stdout.splitlines()]
+    return [json.loads(line) for line in await side.ask(_IF_THERE.format(what=literal(query)))]
 
 
 def let_jobs_rest(databases: Collection[str]) -> str:
@@ -71,7 +70,7 @@ async def wake_jobs(side: Side, jobs: Sequence[Job]) -> None:
         script = "".join(
             _IF_THERE.format(what=literal(statement)) for statement in scheduled_jobs(jobs, await _jobs(side, _ROW))
         )
-        await psql(side.machine, side.port, f"\\set ON_ERROR_STOP off\n{script}")
+        await side.psql(f"\\set ON_ERROR_STOP off\n{script}")
 
 
 def scheduled_jobs(jobs: Sequence[Job], there: Sequence[Job]) -> list[str]:
@@ -275,7 +274,7 @@ async def sessions_with(side: Side, databases: Sequence[str]) -> AsyncIterator[S
 
 async def make_slots_back(old: Side, new: Side, databases: Sequence[str], note: Note) -> None:
     """Create the slots on ``new`` by which ``old`` will subscribe after the cutover; ``note`` gets the waits."""
-    await psql(new.machine, new.port, sql.drop_slots(databases))
+    await new.psql(sql.drop_slots(databases))
     for database in databases:
         await patiently(new, database, sql.OURS + sql.make_slot(sql.slot(database, old.name)), note)
 
@@ -383,4 +382,4 @@ async def opened(side: Side, move: Move) -> bool:
     """
     if move.known is None:
         return await is_opened_without_marks(side.machine, side.port, move.limits)
-    return not (await psql(side.machine, side.port, following(move.databases))).stdout
+    return not await side.psql(following(move.databases))

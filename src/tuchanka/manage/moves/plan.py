@@ -18,7 +18,6 @@ from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.rehearsal import rehearse_schemas
 from tuchanka.manage.moves.side import Side, databases_of, side_of
 from tuchanka.manage.moves.statements import NAME, OURS, TABLES_OF_USERS
-from tuchanka.node.postgres.long_work import psql_long
 from tuchanka.topology.remarks import counted
 
 # --- What a plan has to know of both servers
@@ -124,35 +123,24 @@ class Facts:
 async def ask_server(side: Side, databases: tuple[str, ...]) -> Facts:
     """Collect what a move's plan needs from a server and these databases; also samples their read rate."""
     room = ["df", "--output=avail", "--block-size=1", side.paths.data]
-    free, server = await together(
-        side.machine.run(room), psql_long(side.machine, side.port, OF_SERVER, what="the inspection of the server")
+    df, server = await together(
+        side.machine.run(room), side.psql_long(OF_SERVER, what="the inspection of the server")
     )
     beside = await read_globals(side)
-    server_facts = json.loads(server.stdout)
+    server_facts = json.loads(server)
     shelved = tuple(name for name in databases if name in server_facts["shelved"])
     asked = [name for name in databases if name not in shelved]
     answers = await together(
-        *(
-            psql_long(side.machine, side.port, OF_DATABASE, database=name_asked, what="the inspection of a database")
-            for name_asked in asked
-        )
+        *(side.psql_long(OF_DATABASE, name, what="the inspection of a database") for name in asked)
     )
-    database_facts = {name: json.loads(answer.stdout) for name, answer in zip(asked, answers, strict=True)}
+    database_facts = dict(zip(asked, map(json.loads, answers), strict=True))
     rates = {}
     for name, facts in database_facts.items():
         facts["orphans"] = await _orphans(side, name)
         if facts["largest"] and facts["largest"][1] >= LEAST_SAMPLE:
             rates[name] = await _rate(side, name, *facts["largest"])
-    return Facts(
-        side.name,
-        side.paths.version,
-        int(free.stdout.split()[-1]),
-        server_facts,
-        database_facts,
-        beside,
-        rates,
-        shelved,
-    )
+    free = int(df.stdout.split()[-1])
+    return Facts(side.name, side.paths.version, free, server_facts, database_facts, beside, rates, shelved)
 
 
 ORPHANS_S = 60
@@ -180,10 +168,8 @@ select format('select case when clock_timestamp() > %L then %L when exists (sele
 
 async def _orphans(side: Side, database: str) -> list[str]:
     """Return the foreign keys that have rows without parents; those that take too long are left out."""
-    result = await psql_long(
-        side.machine, side.port, ORPHANS, database=database, what="the check of the foreign keys"
-    )
-    return [line for line in result.stdout.splitlines() if line and not line.startswith("?")]
+    result = await side.psql_long(ORPHANS, database, what="the check of the foreign keys")
+    return [line for line in result.splitlines() if line and not line.startswith("?")]
 
 
 async def _rate(side: Side, database: str, table: str, size: int) -> float:
@@ -191,7 +177,7 @@ async def _rate(side: Side, database: str, table: str, size: int) -> float:
     part = min(1.0, SAMPLE / size)
     sample = f"\\copy (select * from {table} tablesample system ({100 * part:.6f})) to /dev/null\n"
     began = time.monotonic()
-    await psql_long(side.machine, side.port, sample, database=database, what="the sample copy")
+    await side.psql_long(sample, database, what="the sample copy")
     return size * part / (time.monotonic() - began)
 
 

@@ -11,7 +11,6 @@ from tuchanka.manage.moves.global_objects import Globals, create_database
 from tuchanka.manage.moves.side import Side
 from tuchanka.manage.moves.statements import FILLED, OURS
 from tuchanka.node.postgres.long_work import run_long
-from tuchanka.node.postgres.psql import psql
 
 SCRIPT = Path(__file__).with_name("rehearsal.sh").read_text(encoding="utf-8")
 NEXT_DATABASE = "tuchanka-rehearses-the-next-database"
@@ -44,10 +43,10 @@ async def rehearse_schemas(
         create = create_database("rehearsal", {**of_source.databases[database], "tablespace": "pg_default"})
         script += f"\\warn {NEXT_DATABASE}\n{create}\\connect rehearsal\n".encode()
         script += await dump_schema(source, target, database, "--no-tablespaces", "--no-subscriptions")
-        views = (await psql(source.machine, source.port, OURS + FILLED, database=database)).stdout
+        views = await source.psql(OURS + FILLED, database)
         script += f"\\connect rehearsal\n\\encoding UTF8\n{OURS}{views}{REFRESH}".encode()
         script += b"\\connect postgres\ndrop database rehearsal with (force);\n"
-    libraries = (await psql(target.machine, target.port, "show shared_preload_libraries;\n")).stdout.strip()
+    libraries = (await target.psql("show shared_preload_libraries;\n")).strip()
     options = format_options(session_replication_role="replica")
     argv = ["sh", "-c", SCRIPT, "rehearsal", target.paths.programs, libraries, options]
     done = await run_long(target.machine, argv, stdin=script, user="postgres", what="the rehearsal of the schema")

@@ -15,6 +15,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.machines.base import Node
 from tuchanka.manage.moves.global_objects import carry_out, failures
+from tuchanka.node.postgres.long_work import STILL_S, psql_long
 from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.session import session
 from tuchanka.postgres.tls import format_required_tls
@@ -48,6 +49,21 @@ class Side:
     def port(self) -> int:
         """The server's port."""
         return self.instance.port
+
+    async def psql(self, statements: str, database: str = "postgres") -> str:
+        """Run statements on the primary, and return psql's output; the first that fails raises ``CommandFailed``."""
+        return (await psql(self.machine, self.port, statements, database=database)).stdout
+
+    async def ask(self, statements: str, database: str = "postgres") -> list[str]:
+        """Return the output of ``psql`` as lines."""
+        return (await self.psql(statements, database)).splitlines()
+
+    async def psql_long(
+        self, statements: str, database: str = "postgres", *, what: str, still_s: float = STILL_S
+    ) -> str:
+        """Do as ``psql`` does, for as long as the server makes progress; see ``long_work.run_long``."""
+        done = await psql_long(self.machine, self.port, statements, database=database, what=what, still_s=still_s)
+        return done.stdout
 
     def connection(self, database: str) -> str:
         """Return how a subscriber reaches the database, on whichever node the primary is.
@@ -115,8 +131,7 @@ DATABASES = "select datconnlimit, datname from pg_database where not datistempla
 
 async def databases_of(side: Side) -> dict[str, int]:
     """Return the side's databases and their limits of connections, without templates."""
-    lines = (await psql(side.machine, side.port, DATABASES)).stdout.splitlines()
-    return {name: int(limit) for limit, _, name in (line.partition("|") for line in lines)}
+    return {name: int(limit) for limit, _, name in (line.partition("|") for line in await side.ask(DATABASES))}
 
 
 async def let_in(deployment: Deployment, publisher: Side, subscriber: Side) -> None:
@@ -136,15 +151,10 @@ async def let_in(deployment: Deployment, publisher: Side, subscriber: Side) -> N
     limits = TIMEOUTS if publisher.paths.version >= TRANSACTIONS_SINCE else TIMEOUTS[:-1]
     rights = [f"grant pg_read_all_data to {role}", f"alter role {role} bypassrls"]
     rights += [f"alter role {role} set {limit} to 0" for limit in limits]
-    output = (
-        await psql(publisher.machine, publisher.port, carry_out([("rights", statement) for statement in rights]))
-    ).stdout
+    output = await publisher.psql(carry_out([("rights", statement) for statement in rights]))
     if failed := failures(output):
-        raise DeploymentError(
-            f"can't be read by {role}: {failed[0]}",
-            where=publisher.name,
-            hint=f"check the privileges of the role {role}",
-        )
+        hint = f"check the privileges of the role {role}"
+        raise DeploymentError(f"can't be read by {role}: {failed[0]}", where=publisher.name, hint=hint)
 
 
 # --- Statements that wait for others' transactions, however long those take; it is told whom they wait for
@@ -167,7 +177,7 @@ select distinct coalesce(format('%s in %s, whose transaction is open for %s s (p
 async def blockers(side: Side, *pids: int) -> str:
     """Describe the sessions that block these processes and the copies of tables; empty if there are none."""
     question = BLOCKERS.format(pids=", ".join(map(str, (0, *pids))))
-    return "; ".join((await psql(side.machine, side.port, question)).stdout.splitlines())
+    return "; ".join(await side.ask(question))
 
 
 async def patiently(side: Side, database: str, statements: str, note: Note) -> list[str]:

@@ -201,7 +201,7 @@ async def check_data_files(deployment: Deployment, instance: Instance, to: int) 
         what = f"has PostgreSQL {instance.postgresql}, which lacks pg_createsubscriber"
         raise InputError(what, where=instance.name, hint="use --method logical or --method link")
     old = await side_of(deployment, instance.name)
-    if (await psql(old.machine, old.port, TABLESPACES)).stdout.strip():
+    if (await old.psql(TABLESPACES)).strip():
         # A copy on the same node would need the same locations.
         what = "has tablespaces outside of its data directory, so a node can't hold a second copy"
         raise InputError(what, where=instance.name, hint="use --method logical or --method link")
@@ -239,7 +239,7 @@ async def _convert_copy(deployment: Deployment, move: Move, old: Side, new: Side
             await _remove_copy(machine, intermediate)
         for database in move.databases:
             await let_follow(old, database, note, generated=new.paths.version >= GENERATED_SINCE)
-            await psql(machine, old.port, sql.OURS + sql.forget_copies(), database=database)
+            await old.psql(sql.OURS + sql.forget_copies(), database)
         await forget_slots(old, move.databases)
         if not is_copied:
             await base_backup(machine, intermediate, PG_SOCKETS, old.port, user="postgres", note=note)
@@ -259,7 +259,7 @@ async def _convert_copy(deployment: Deployment, move: Move, old: Side, new: Side
         for database in move.databases:
             await silence(new, database)
             await psql(machine, new.port, sql.OURS + sql.adopt(old.connection(database)), database=database)
-            await psql(machine, old.port, sql.OURS + sql.forget_copies(), database=database)
+            await old.psql(sql.OURS + sql.forget_copies(), database)
 
 
 def createsubscriber_command(old: Side, half: InstancePaths, follower: str, databases: Iterable[str]) -> list[str]:
