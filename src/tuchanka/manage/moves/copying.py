@@ -9,7 +9,7 @@ import contextlib
 import math
 import time
 from collections.abc import Awaitable, Callable, Collection
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.base.quoting import identifier
@@ -17,23 +17,11 @@ from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.machines.base import Node
+from tuchanka.manage.moves import global_objects
 from tuchanka.manage.moves import statements as sql
 from tuchanka.manage.moves.definitions import make_database
 from tuchanka.manage.moves.gauge import Gauge
-from tuchanka.manage.moves.global_objects import (
-    FOLLOWS,
-    READ,
-    Alike,
-    Globals,
-    Known,
-    alike,
-    carry_out,
-    failures,
-    let_replicate,
-    not_following,
-    parse,
-    replicate_no_more,
-)
+from tuchanka.manage.moves.global_objects import Alike, Globals, Known
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import PATIENCE_S, Side, blockers, let_in, patiently
 from tuchanka.manage.moves.statements import NAME, OURS, PUBLISHED, passing_slot
@@ -305,7 +293,9 @@ async def strip_database(side: Side, database: str, note: Note) -> None:
     if schema_count != "0":
         await side.psql(f"{OURS}drop publication if exists {NAME};\n", database)
         await do_steps(side, database, UNDO, note)
-        await side.psql_long(OURS + STRIP + replicate_no_more(database), database, what="the cleanup of the schema")
+        await side.psql_long(
+            OURS + STRIP + global_objects.replicate_no_more(database), database, what="the cleanup of the schema"
+        )
 
 
 async def do_steps(side: Side, database: str, steps: str, note: Note, *, due: str = AT_ONCE) -> None:
@@ -365,7 +355,7 @@ async def copy_anew(deployment: Deployment, move: Move, publisher: Side, subscri
     await let_in(deployment, publisher, subscriber)
     await let_in(deployment, subscriber, publisher)
     for one in move.databases:
-        await publisher.psql(let_replicate(one))
+        await publisher.psql(global_objects.let_replicate(one))
     of_source, made = await make_alike(publisher, subscriber, move)
     await remove_followers(subscriber, move.databases)
     await forget_slots(publisher, move.databases)
@@ -393,16 +383,15 @@ async def make_alike(serving: Side, following: Side, move: Move) -> tuple[Global
         DeploymentError: see ``alike``.
     """
     theirs, ours = await together(read_globals(serving), read_globals(following))
-    outcome = alike(theirs, ours, move.known or Known(), whole=move.upgrades)
+    outcome = global_objects.alike(theirs, ours, move.known or Known(), whole=move.upgrades)
     if outcome.steps:
-        output = await following.psql(carry_out(outcome.steps))
-        outcome = replace(outcome, kept=(*outcome.kept, *failures(output)))
+        outcome = outcome.with_failures(await following.psql(global_objects.carry_out(outcome.steps)))
     return theirs, outcome
 
 
 async def read_globals(side: Side) -> Globals:
     """Return the server's global objects: its roles, privileges and settings."""
-    return parse(await side.psql(READ))
+    return global_objects.parse(await side.psql(global_objects.READ))
 
 
 async def remove_followers(side: Side, databases: Collection[str]) -> None:
@@ -415,11 +404,11 @@ async def remove_followers(side: Side, databases: Collection[str]) -> None:
     if fed := await side.ask(sql.fed_by(databases)):
         hint = "point those subscribers at the active instance, or drop their subscriptions"
         raise DeploymentError(f"still has subscribers on the slots {', '.join(fed)}", where=side.name, hint=hint)
-    if served := await side.ask(not_following(databases)):
+    if served := await side.ask(global_objects.not_following(databases)):
         what = f"accepts clients in {', '.join(served)}, whose writes would be lost"
         hint = (
             "save those writes, then run in psql: alter database … connection limit 0; "
-            f"alter database … set {FOLLOWS} = on"
+            f"alter database … set {global_objects.FOLLOWS} = on"
         )
         raise DeploymentError(what, where=side.name, hint=hint)
     await remove(side, databases)

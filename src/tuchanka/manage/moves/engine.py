@@ -10,21 +10,9 @@ from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentErro
 from tuchanka.base.waiting import paced, together
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
-from tuchanka.manage.moves import record
+from tuchanka.manage.moves import copying, global_objects, record
 from tuchanka.manage.moves import statements as sql
-from tuchanka.manage.moves.copying import (
-    copy_anew,
-    fill_views,
-    forget_slots,
-    make_alike,
-    remove_followers,
-    silence,
-    strip_database,
-    tables,
-    wait_copied,
-)
 from tuchanka.manage.moves.global_objects import Known, let_follow, let_replicate
-from tuchanka.manage.moves.global_objects import following as marked_as_following
 from tuchanka.manage.moves.guards import must_have_no_more, must_serve
 from tuchanka.manage.moves.hand_over import (
     Difference,
@@ -110,7 +98,7 @@ async def standing(deployment: Deployment, move: Move) -> Standing:
     wrong = await broken(move, publisher, subscriber)
     if wrong:
         return Standing(move, wrong, 0, 0, 0)
-    copied = await tables(subscriber, move.databases)
+    copied = await copying.tables(subscriber, move.databases)
     behind = await publisher.psql(BEHIND)
     delay_s = await _delay(publisher, subscriber, move.databases[0]) if copied.whole else None
     return Standing(move, "", copied.left, copied.tables, int(behind), delay_s)
@@ -186,11 +174,11 @@ async def _follow(deployment: Deployment, move: Move, note: Note) -> Move:
         move = replace(move, state="copying", timelines={})
         record.write(deployment.path, move)
         await must_serve(publisher, move)
-        known = await copy_anew(deployment, move, publisher, subscriber, note)
+        known = await copying.copy_anew(deployment, move, publisher, subscriber, note)
         move = record_timelines(deployment, replace(move, known=known), publisher, subscriber)
     try:
         why_not = partial(broken, move, publisher, subscriber)
-        await wait_copied(publisher, subscriber, move.databases, note, why_not)
+        await copying.wait_copied(publisher, subscriber, move.databases, note, why_not)
     except DeadlineExceeded:
         record.write(deployment.path, replace(move, timelines={}))  # the next call begins anew
         raise
@@ -241,9 +229,9 @@ async def take_back(deployment: Deployment, move: Move) -> None:
     with suppress(TuchankaError):
         new = await side_of(deployment, move.following)
         await new.psql(let_follow(move.databases))
-        await forget_slots(new, move.databases)
+        await copying.forget_slots(new, move.databases)
         for database in move.databases:
-            await silence(new, database)
+            await copying.silence(new, database)
 
 
 async def ready(deployment: Deployment, move: Move) -> tuple[Side, Side]:
@@ -251,7 +239,7 @@ async def ready(deployment: Deployment, move: Move) -> tuple[Side, Side]:
     old, new = await sides(deployment, move)
     why = await broken(move, old, new)
     if not why:
-        copied = await tables(new, move.databases)
+        copied = await copying.tables(new, move.databases)
         if move.state == "copying" or not copied.whole:
             why = f"{copied.left} tables are not copied yet" if copied.left else "the copy isn't complete yet"
     if why:
@@ -275,10 +263,10 @@ async def prepare(move: Move, old: Side, new: Side, progress: Progress) -> Move:
         # Who may connect may have changed since the copy began.
         await old.psql("".join(map(let_replicate, move.databases)))
         await make_slots_back(old, new, move.databases, note)
-        _, done = await make_alike(old, new, move)
+        _, done = await copying.make_alike(old, new, move)
         for database in move.databases:
             # What was filled or emptied since the copy began. No client waits for it here.
-            await fill_views(old, new, database, note)
+            await copying.fill_views(old, new, database, note)
     return replace(
         move,
         jobs=await active_jobs(old, move.databases),
@@ -321,9 +309,9 @@ async def turn_round(deployment: Deployment, move: Move, old: Side, new: Side) -
     await old.psql(sql.close(move.databases) + let_follow(move.databases))
     for database in move.databases:
         await new.psql(sql.OURS + sql.UNSUBSCRIBE, database)
-    await forget_slots(old, move.databases)
+    await copying.forget_slots(old, move.databases)
     for database in move.databases:
-        await silence(old, database)
+        await copying.silence(old, database)
         slot, connection = sql.slot(database, old.name), new.connection(database)
         back = sql.UNSUBSCRIBE + sql.subscribe(slot, connection, copy=False)
         await old.psql(sql.OURS + back, database)
@@ -372,7 +360,7 @@ async def finish(deployment: Deployment, move: Move, note: Note = lambda _: None
     """
     serving, following = await sides(deployment, move)
     await must_serve(serving, move)
-    await remove_followers(following, move.databases)
+    await copying.remove_followers(following, move.databases)
     await strip(deployment, move, note)
     record.forget(deployment.path, move)
 
@@ -380,9 +368,9 @@ async def finish(deployment: Deployment, move: Move, note: Note = lambda _: None
 async def strip(deployment: Deployment, move: Move, note: Note = lambda _: None) -> None:
     """Remove the move's slots, publications and DDL block from the serving side; ``note`` gets the waits."""
     serving = await side_of(deployment, move.serving)
-    await forget_slots(serving, move.databases)
+    await copying.forget_slots(serving, move.databases)
     for database in move.databases:
-        await strip_database(serving, database, note)
+        await copying.strip_database(serving, database, note)
 
 
 async def end_revived(deployment: Deployment, instance: str) -> tuple[str, ...]:
@@ -395,10 +383,10 @@ async def end_revived(deployment: Deployment, instance: str) -> tuple[str, ...]:
         name for move in record.read_all(deployment.path) if instance in move.instances for name in move.databases
     }
     databases = sorted({*await side.ask(OPEN)} - moving)
-    copies = await side.ask(marked_as_following(databases))
+    copies = await side.ask(global_objects.following(databases))
     for database in databases:
         await side.psql(sql.OURS + sql.UNSUBSCRIBE, database)
-        await strip_database(side, database, lambda _: None)
+        await copying.strip_database(side, database, lambda _: None)
     return tuple(
         f"{name} was the inactive copy of a move at that time, so it rejects connections and may lack rows"
         for name in copies

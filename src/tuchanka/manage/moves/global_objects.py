@@ -198,6 +198,10 @@ class Alike:
     given: Sequence[str]
     kept: Sequence[str]
 
+    def with_failures(self, output: str) -> Alike:
+        """Return it with the steps added to ``kept`` that have failed, as the ``output`` of ``carry_out`` tells."""
+        return replace(self, kept=(*self.kept, *failures(output)))
+
 
 def alike(
     serving: Globals, following: Globals, known: Known, databases: Collection[str] = (), *, whole: bool = False
@@ -250,20 +254,10 @@ def alike(
         steps += [(f"role {name}, which is dropped", f"alter role {identifier(name)} nologin password null")]
         steps += [(f"role {name}, which is dropped", f"drop role {identifier(name)}")]
     after = {*(following.grants.keys() - {one.key for one in revoked}), *grants}
-    return Alike(
-        steps,
-        _known(serving.roles, serving.grants, there, after, made),
-        _known(
-            {name: ours.get(name, {}) for name in there - {*dropped}},
-            after,
-            serving.roles,
-            serving.grants,
-            made,
-            overlaid,
-        ),
-        given,
-        _kept(serving, ours, made),
-    )
+    remaining = {name: ours.get(name, {}) for name in there - {*dropped}}
+    unturned = _known(serving.roles, serving.grants, there, after, made)
+    turned = _known(remaining, after, serving.roles, serving.grants, made, overlaid)
+    return Alike(steps, unturned, turned, given, _kept(serving, ours, made))
 
 
 def _fits(one: Grant, following: Globals, roles: Collection[str]) -> bool:

@@ -5,30 +5,19 @@ import contextlib
 import json
 import time
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, TuchankaError
 from tuchanka.base.quoting import literal
 from tuchanka.base.waiting import paced, together, wait_until
 from tuchanka.cluster.deployment.progress import Note
+from tuchanka.manage.moves import global_objects
 from tuchanka.manage.moves import statements as sql
 from tuchanka.manage.moves.copying import SECURE
-from tuchanka.manage.moves.global_objects import (
-    HOLD_ROLES,
-    READ,
-    Alike,
-    Known,
-    alike,
-    carry_out,
-    failures,
-    following,
-    open_databases,
-    parse,
-)
+from tuchanka.manage.moves.global_objects import HOLD_ROLES, READ, Alike, Known
 from tuchanka.manage.moves.guards import must_have_no_more
 from tuchanka.manage.moves.record import Job, Move
 from tuchanka.manage.moves.side import Side, patiently
-from tuchanka.manage.moves.statements import MARK, PIN, USER_TABLES, wait_for_mark
 from tuchanka.migrations.moves import is_opened_without_marks
 from tuchanka.node.postgres.psql import ANSWER_S
 from tuchanka.postgres.session import Session, session
@@ -144,15 +133,15 @@ async def pin_together(publisher: Side, database: str, there: Session, here: Ses
         CommandFailed: the tables could never be locked in time.
         DeadlineExceeded: the subscriber does not catch up.
     """
-    tables = await there.ask(USER_TABLES)
+    tables = await there.ask(sql.USER_TABLES)
     for left in reversed(range(TRIES)):
         await _wait_for_subscriber(database, there, here)
         try:
             async with session(publisher.machine, publisher.port, database) as locking:
                 await locking.ask(f"{LOCK} lock table {', '.join(tables)} in share mode;" if tables else "select 1;")
-                (mark,) = await there.ask(MARK)
-                await here.ask(wait_for_mark(int(mark)), timeout=paced(LOCKED_S))
-                await together(there.ask(PIN), here.ask(PIN))
+                (mark,) = await there.ask(sql.MARK)
+                await here.ask(sql.wait_for_mark(int(mark)), timeout=paced(LOCKED_S))
+                await together(there.ask(sql.PIN), here.ask(sql.PIN))
                 return
         except CommandFailed, DeadlineExceeded:
             if not left:
@@ -161,7 +150,7 @@ async def pin_together(publisher: Side, database: str, there: Session, here: Ses
 
 async def _wait_for_subscriber(database: str, publisher: Session, subscriber: Session) -> None:
     """Wait until the subscriber has applied all that the publisher has committed so far; writers are not blocked."""
-    mark, end = await publisher.ask(f"{MARK}select pg_current_wal_lsn();")
+    mark, end = await publisher.ask(f"{sql.MARK}select pg_current_wal_lsn();")
     behind = {database: 0}
 
     async def has_mark() -> bool:
@@ -177,7 +166,7 @@ async def compare_rows(database: str, sides: Mapping[str, Session]) -> tuple[int
     """Return how many rows were compared, and the tables that differ; ``sides`` maps an instance to its session."""
     names, sessions = tuple(sides), tuple(sides.values())
     await together(*(connection.ask(SAME_TEXT) for connection in sessions))
-    lists = await together(*(connection.ask(USER_TABLES) for connection in sessions))
+    lists = await together(*(connection.ask(sql.USER_TABLES) for connection in sessions))
     both = set(lists[0]) & set(lists[1])
     differences = [
         Difference(database, table, (f"only {name} has the table",))
@@ -289,7 +278,7 @@ async def hand_over(old: Sessions, new: Sessions, move: Move, budget_s: float) -
     began = time.monotonic()
     try:
         done = await take(old, new, move, budget_s)
-        await new.admin.ask(open_databases(move.limits))
+        await new.admin.ask(global_objects.open_databases(move.limits))
         gap = time.monotonic() - began
     finally:
         # Where the server has gone, its locks have, too.
@@ -355,12 +344,12 @@ async def _take(old: Sessions, new: Sessions, move: Move, budget_s: float) -> Al
 async def _alike(old: Sessions, new: Sessions, move: Move) -> Alike:
     """Lock the roles on ``old``, copy changed roles, privileges and settings to ``new``, and return the outcome."""
     await old.roles.ask(HOLD_ROLES)
-    theirs, ours = await together(old.roles.ask(READ), new.admin.ask(READ))
-    known = move.known or Known()
-    outcome = alike(parse("\n".join(theirs)), parse("\n".join(ours)), known, move.databases, whole=move.upgrades)
+    answers = await together(old.roles.ask(READ), new.admin.ask(READ))
+    theirs, ours = (global_objects.parse("\n".join(lines)) for lines in answers)
+    outcome = global_objects.alike(theirs, ours, move.known or Known(), move.databases, whole=move.upgrades)
     if outcome.steps:
-        (output,) = await new.admin.ask(carry_out(outcome.steps))
-        outcome = replace(outcome, kept=(*outcome.kept, *failures(output)))
+        (output,) = await new.admin.ask(global_objects.carry_out(outcome.steps))
+        outcome = outcome.with_failures(output)
     return outcome
 
 
@@ -382,4 +371,4 @@ async def opened(side: Side, move: Move) -> bool:
     """
     if move.known is None:
         return await is_opened_without_marks(side.machine, side.port, move.limits)
-    return not await side.psql(following(move.databases))
+    return not await side.psql(global_objects.following(move.databases))

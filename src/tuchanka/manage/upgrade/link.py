@@ -18,15 +18,9 @@ from tuchanka.cluster.health import list_problems
 from tuchanka.cluster.state_store.journal import Link, UpgradeEntry, read_entry, write_entry
 from tuchanka.machines.base import Node
 from tuchanka.machines.systems import system_of
+from tuchanka.manage.upgrade import new_version
 from tuchanka.manage.upgrade.by_hand import take_system_settings
 from tuchanka.manage.upgrade.maintenance import reconfigurer_of, set_maintenance
-from tuchanka.manage.upgrade.new_version import (
-    adopt,
-    own_folders,
-    put_files,
-    refuse_shared_directories,
-    with_instance,
-)
 from tuchanka.node.postgres import pg_ctl, storage
 from tuchanka.node.postgres.base_backup import base_backup
 from tuchanka.node.postgres.copy_space import ask_position, estimate_wal
@@ -81,7 +75,7 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
         raise InputError(
             f"already runs PostgreSQL {instance.postgresql}", where=instance.name, hint="name a newer major version"
         )
-    refuse_shared_directories(deployment.topology, new)
+    new_version.refuse_shared_directories(deployment.topology, new)
     programs = new.paths.programs
     for node in instance.nodes:
         if (await deployment.machine(node).run(["test", "-x", f"{programs}/pg_upgrade"], check=False)).status != 0:
@@ -136,7 +130,8 @@ async def check(deployment: Deployment, upgrade: Upgrade, progress: Progress) ->
         await pg_upgrade.check_release(machine, old.paths, old.port, new.paths)
         await pg_upgrade.make_work_folder(machine, new.paths)
         # The other files name the old version until the new version is adopted.
-        await put_files(deployment, upgrade.cluster, with_instance(deployment.topology, new), below=new.paths.config)
+        topology = new_version.with_instance(deployment.topology, new)
+        await new_version.put_files(deployment, upgrade.cluster, topology, below=new.paths.config)
         try:
             await _make_empty(deployment, machine, old, new)
             await pg_upgrade.check(machine, old.paths, new.paths)
@@ -198,7 +193,7 @@ async def copy_standbys(deployment: Deployment, upgrade: Upgrade, progress: Prog
 async def adopt_servers(deployment: Deployment, upgrade: Upgrade, progress: Progress) -> None:
     """Make the stack manage the new version's servers, and end the maintenance mode."""
     with progress.step("adopt", upgrade.cluster.name) as note:
-        await adopt(deployment, upgrade.cluster, upgrade.new, note)
+        await new_version.adopt(deployment, upgrade.cluster, upgrade.new, note)
 
 
 async def _make_empty(deployment: Deployment, machine: Node, old: Instance, new: Instance) -> None:
@@ -244,7 +239,7 @@ async def _copy(deployment: Deployment, machine: Node, new: Instance, source: st
     with progress.step("base backup", machine.name) as note:
         await wait_for_work(machine, new.paths, note)
         if (await machine.run(["test", "-e", new.paths.data], check=False)).status != 0:
-            await own_folders(machine, new)
+            await new_version.own_folders(machine, new)
             await base_backup(
                 machine, new.paths, str(deployment.topology.machine(source).address), new.port, note=note
             )

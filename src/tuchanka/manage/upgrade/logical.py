@@ -22,16 +22,14 @@ from tuchanka.cluster.deployment.folder import keep_topology, with_version
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.machines.base import Node
-from tuchanka.manage.moves import engine, hand_over, record
+from tuchanka.manage.moves import engine, global_objects, hand_over, record
 from tuchanka.manage.moves import statements as sql
 from tuchanka.manage.moves.copying import GENERATED_SINCE, forget_slots, let_follow, silence
-from tuchanka.manage.moves.global_objects import let_follow as let_follow_others
 from tuchanka.manage.moves.guards import must_serve
 from tuchanka.manage.moves.plan import Request, begin_move
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import Side, databases_of, in_other_version, let_in, side_of
 from tuchanka.manage.upgrade import new_version as servers
-from tuchanka.manage.upgrade.new_version import adopt, put_files, with_instance
 from tuchanka.node.postgres import pg_ctl, storage
 from tuchanka.node.postgres.base_backup import base_backup, is_fresh_copy
 from tuchanka.node.postgres.long_work import run_long
@@ -103,7 +101,7 @@ class SamePort:
         with progress.step("swap", self.cluster.name):
             await together(*(self._swap_node(deployment, name) for name in self.following.nodes if name != home))
         with progress.step("adopt", self.cluster.name) as note:
-            await adopt(deployment, self.cluster, self.following, note)
+            await servers.adopt(deployment, self.cluster, self.following, note)
         text = deployment.folder.read_topology()
         keep_topology(
             deployment.folder, with_version(text, self.cluster.name, self.following), deployment.snapshots()
@@ -111,7 +109,7 @@ class SamePort:
         left = in_other_version(self.following, self.serving.postgresql)
         await servers.start_servers(deployment, left, home, left.nodes)
         await servers.drop_copy_slots(deployment, left)
-        return deployment.at(with_instance(deployment.topology, self.following))
+        return deployment.at(servers.with_instance(deployment.topology, self.following))
 
 
 def versions(deployment: Deployment, move: Move) -> SamePort:
@@ -141,7 +139,8 @@ async def _make(deployment: Deployment, new: Instance, primary: str, progress: P
     """Create and start empty servers of the version ``new`` beside the serving ones; ``primary`` is a node."""
     cluster = deployment.topology.cluster_with_instance(new.name)
     with progress.step("prepare", f"PostgreSQL {new.postgresql}"):
-        await put_files(deployment, cluster, with_instance(deployment.topology, new), below=new.paths.config)
+        topology = servers.with_instance(deployment.topology, new)
+        await servers.put_files(deployment, cluster, topology, below=new.paths.config)
         publisher = await side_of(deployment, new.name)
         await let_in(deployment, publisher, publisher)
         await servers.make_servers(deployment, in_other_version(new, new.postgresql), primary)
@@ -255,7 +254,8 @@ async def _convert_copy(deployment: Deployment, move: Move, old: Side, new: Side
         await _remove_copy(machine, intermediate)
         await storage.remove(machine, pg_upgrade.work_folder(new.paths))
     with progress.step("follow", primary_node):
-        await psql(machine, new.port, hand_over.let_jobs_rest(move.databases) + let_follow_others(move.databases))
+        closing = hand_over.let_jobs_rest(move.databases) + global_objects.let_follow(move.databases)
+        await psql(machine, new.port, closing)
         for database in move.databases:
             await silence(new, database)
             await psql(machine, new.port, sql.OURS + sql.adopt(old.connection(database)), database=database)
