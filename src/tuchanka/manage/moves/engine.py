@@ -171,8 +171,7 @@ async def _follow(deployment: Deployment, move: Move, note: Note) -> Move:
     why = await broken(move, publisher, subscriber)
     if why:
         note(f"starts again: {why}")
-        move = replace(move, state="copying", timelines={})
-        record.write(deployment.path, move)
+        move = record.write(deployment.path, replace(move, state="copying", timelines={}))
         await must_serve(publisher, move)
         known = await copying.copy_anew(deployment, move, publisher, subscriber, note)
         move = record_timelines(deployment, replace(move, known=known), publisher, subscriber)
@@ -184,16 +183,13 @@ async def _follow(deployment: Deployment, move: Move, note: Note) -> Move:
         raise
     if why := await broken(move, *await sides(deployment, move)):
         raise DeploymentError(why, where=move.name)
-    move = replace(move, state="following")
-    record.write(deployment.path, move)
-    return move
+    return record.write(deployment.path, replace(move, state="following"))
 
 
 def record_timelines(deployment: Deployment, move: Move, publisher: Side, subscriber: Side) -> Move:
     """Record the timelines of both primaries, between which the copy has begun, and return the updated move."""
-    move = replace(move, timelines={side.name: side.timeline for side in (publisher, subscriber)})
-    record.write(deployment.path, move)
-    return move
+    timelines = {side.name: side.timeline for side in (publisher, subscriber)}
+    return record.write(deployment.path, replace(move, timelines=timelines))
 
 
 async def settle(deployment: Deployment, move: Move) -> Move:
@@ -203,8 +199,7 @@ async def settle(deployment: Deployment, move: Move) -> Move:
         if await opened(new, move):
             return await turn_round(deployment, move, old, new)
         await take_back(deployment, move)
-        move = replace(move, state="following", turned=None)
-        record.write(deployment.path, move)
+        move = record.write(deployment.path, replace(move, state="following", turned=None))
     return await with_marks(deployment, move)
 
 
@@ -215,9 +210,7 @@ async def with_marks(deployment: Deployment, move: Move) -> Move:
     following = await side_of(deployment, move.following)
     existing = await following.ask("select datname from pg_database;\n")
     await following.psql(let_follow(name for name in move.databases if name in existing))
-    move = replace(move, known=Known())
-    record.write(deployment.path, move)
-    return move
+    return record.write(deployment.path, replace(move, known=Known()))
 
 
 async def take_back(deployment: Deployment, move: Move) -> None:
@@ -316,12 +309,8 @@ async def turn_round(deployment: Deployment, move: Move, old: Side, new: Side) -
         back = sql.UNSUBSCRIBE + sql.subscribe(slot, connection, copy=False)
         await old.psql(sql.OURS + back, database)
     await wake_jobs(new, move.jobs)
-    timelines = {side.name: side.timeline for side in (old, new)}
-    known = move.turned or Known()
-    move = replace(move, serving=new.name, state="following", timelines=timelines, known=known, turned=None)
-    move = replace(move, handed_at=time.time())
-    record.write(deployment.path, move)
-    return move
+    move = replace(move, serving=new.name, state="following", known=move.turned or Known(), turned=None)
+    return record_timelines(deployment, replace(move, handed_at=time.time()), old, new)
 
 
 async def compare_all(old: Sessions, new: Sessions, note: Note) -> tuple[int, tuple[Difference, ...]]:

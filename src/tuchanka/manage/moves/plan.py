@@ -493,5 +493,4 @@ async def begin_move(deployment: Deployment, request: Request) -> Move:
     for point in await examine(request):
         if point.weight == "no":
             raise DeploymentError(f"{point.where} {point.what}", where=request.name, hint=point.hint)
-    record.write(deployment.path, request.move)
-    return request.move
+    return record.write(deployment.path, request.move)

@@ -67,9 +67,10 @@ def _locate(move: Move) -> Record[Move]:
     return Record(f"moves/{quote(move.name, safe='')}.json", Move)
 
 
-def write(folder: Path, move: Move) -> None:
-    """Record the move in a state folder."""
+def write(folder: Path, move: Move) -> Move:
+    """Record the move in a state folder, and return it."""
     _locate(move).write(folder, move)
+    return move
 
 
 def forget(folder: Path, move: Move) -> None:

@@ -95,8 +95,7 @@ async def settle(
         for cluster in endpoint.clusters:
             with progress.step("healthy", cluster.name) as note:
                 await set_maintenance(deployment, cluster, "off", note)
-        move = replace(move, state="following", turned=None)
-        record.write(deployment.path, move)
+        move = record.write(deployment.path, replace(move, state="following", turned=None))
     return deployment, await engine.with_marks(deployment, move)
 
 

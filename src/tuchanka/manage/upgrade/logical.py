@@ -153,8 +153,7 @@ async def ensure(deployment: Deployment, move: Move, progress: Progress) -> Move
     except DeploymentError:
         serving = await side_of(deployment, move.serving)
         await _make(deployment, versions(deployment, move).following, serving.machine.name, progress)
-        move = replace(move, state="copying", timelines={})
-        record.write(deployment.path, move)
+        move = record.write(deployment.path, replace(move, state="copying", timelines={}))
     return move
 
 
