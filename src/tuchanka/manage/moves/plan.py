@@ -194,6 +194,16 @@ UPGRADE = "@"
 """In the name of a target that is the source in another version."""
 ORIGINS_SINCE = 18
 """Before this version max_replication_slots was the limit of replication origins, too."""
+TO_MIND = {
+    "superusers": (
+        "has clients that are superusers:",
+        "superusers can still connect after the cutover, so stop these clients first",
+    ),
+    "slots": ("has the logical replication slots", "reinitialise the slots' consumers after the cutover"),
+    "publications": ("publishes", "point the subscribers at the target after the cutover"),
+    "foreign_servers": ("uses the foreign servers", "check that the target can reach these servers"),
+}
+"""A list of names in ``OF_DATABASE`` → the words before these names in a warning, and its hint."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -228,12 +238,8 @@ def _servers(source: Facts, target: Facts) -> Iterator[Point]:
     if source.server["cron"] and target.server["cron"]:
         yield Point("note", source.name, "has pg_cron: its jobs are moved too, and are paused during the cutover")
     elif source.server["cron"]:
-        yield Point(
-            "mind",
-            source.name,
-            "has pg_cron, but the target does not",
-            "install pg_cron on the target, or the jobs stop at the cutover",
-        )
+        what = "has pg_cron, but the target does not"
+        yield Point("mind", source.name, what, "install pg_cron on the target, or the jobs stop at the cutover")
     for name in source.shelved:
         hint = "run 'alter database … allow_connections true', or drop the database"
         yield Point("no", name, "allows no connections, so it cannot be copied", hint)
@@ -261,12 +267,8 @@ def _roles(source: Facts, target: Facts) -> Iterator[Point]:
     if done.known.made:
         yield Point("note", target.name, f"gets the roles {_some(done.known.made)}, with their passwords")
     if given := [key for key in done.given if source.beside.grants[key].role not in done.known.made]:
-        yield Point(
-            "mind",
-            target.name,
-            f"has roles that the move grants additional privileges: {_some(given)}",
-            "check that these privileges are acceptable",
-        )
+        what = f"has roles that the move grants additional privileges: {_some(given)}"
+        yield Point("mind", target.name, what, "check that these privileges are acceptable")
     if done.kept:
         what = f"already has roles with the same names as the source's: {_some(done.kept)}"
         yield Point("mind", target.name, what, "check that clients can log in to the target with these roles")
@@ -313,12 +315,8 @@ def _database(name: str, facts: Mapping[str, Any], source: Facts, target: Facts)
         yield Point("no", name, "subscribes to another server", "drop its subscriptions")
     if facts["login"]:
         what = f"has login event triggers, which would fire for the move: {_some(facts['login'])}"
-        yield Point(
-            "no",
-            name,
-            what,
-            "run 'alter event trigger … disable', and leave the triggers disabled until the move is finished",
-        )
+        hint = "run 'alter event trigger … disable', and leave the triggers disabled until the move is finished"
+        yield Point("no", name, what, hint)
     if facts["orphans"]:
         what = f"has rows that violate foreign keys: {_some(facts['orphans'])}"
         yield Point("no", name, what, "correct the rows, or recreate the foreign keys as NOT VALID")
@@ -355,12 +353,8 @@ def _tables(name: str, facts: Mapping[str, Any], newest: int) -> Iterator[Point]
         yield Point("no", name, f"{what}; PostgreSQL {GENERATED_SINCE} refuses their updates", KEY)
     if facts["readonly"] and newest >= OWNER_SINCE:
         what = f"has tables that their owner may not write to: {_some(facts['readonly'])}"
-        yield Point(
-            "no",
-            name,
-            what,
-            "grant all privileges on these tables to their owner, because replicated rows are written as the owner",
-        )
+        hint = "grant all privileges on these tables to their owner, because replicated rows are written as the owner"
+        yield Point("no", name, what, hint)
     if facts["enum_hashes"]:
         what = (
             "has tables that are hash-partitioned on an enum, whose hash values differ on the target: "
@@ -375,30 +369,9 @@ def _to_mind(name: str, facts: Mapping[str, Any]) -> Iterator[Point]:
         what = f"has {counted(len(facts['keyless']), 'table')} without a key: {_some(facts['keyless'])}"
         hint = "add keys to these tables; without a key, each replicated change scans the whole table on the target"
         yield Point("mind", name, what, hint)
-    if facts["superusers"]:
-        what = f"has clients that are superusers: {_some(facts['superusers'])}"
-        yield Point("mind", name, what, "superusers can still connect after the cutover, so stop these clients first")
-    if facts["slots"]:
-        yield Point(
-            "mind",
-            name,
-            f"has the logical replication slots {_some(facts['slots'])}",
-            "reinitialise the slots' consumers after the cutover",
-        )
-    if facts["publications"]:
-        yield Point(
-            "mind",
-            name,
-            f"publishes {_some(facts['publications'])}",
-            "point the subscribers at the target after the cutover",
-        )
-    if facts["foreign_servers"]:
-        yield Point(
-            "mind",
-            name,
-            f"uses the foreign servers {_some(facts['foreign_servers'])}",
-            "check that the target can reach these servers",
-        )
+    for key, (has, hint) in TO_MIND.items():
+        if facts[key]:
+            yield Point("mind", name, f"{has} {_some(facts[key])}", hint)
     if facts["oldest_s"] > LONG_S:
         what = f"has a transaction that has been open for {facts['oldest_s']} s"
         yield Point("mind", name, what, "the copy begins when that transaction ends")
