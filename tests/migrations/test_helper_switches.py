@@ -6,8 +6,7 @@ from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.model import Difference, Plan
 from tuchanka.manage.apply.steps.configuration import ChangeSharedConfiguration
 from tuchanka.manage.apply.steps.updates import UpdatePrograms
-from tuchanka.migrations.helper_switches import SWITCHES
-from tuchanka.migrations.topology import upgrade_topology
+from tuchanka.migrations.topology import SWITCHES, upgrade_topology
 from tuchanka.stacks.pacemaker.render.helpers import WATCH
 from tuchanka.topology.differ import differences
 from tuchanka.topology.load import default_text, parse

@@ -6,6 +6,7 @@ from typing import Any
 
 from tuchanka.migrations.state import State
 from tuchanka.migrations.topology import rewrite_topologies
+lazy from tuchanka.topology.edit import set_key
 
 
 def record_old_defaults(state: State) -> None:
@@ -19,8 +20,6 @@ def record_old_defaults(state: State) -> None:
 def add_old_defaults(text: str) -> str:
     """Return the topology with ``through_vip`` and ``trust_subnet`` set to their old default, true, if it matters."""
     for path in _list_missing_keys(tomllib.loads(text)):
-        from tuchanka.topology.edit import set_key  # noqa: PLC0415 - most commands start sooner without tomlkit
-
         text = set_key(text, path, value=True)
     return text
 

@@ -2,6 +2,7 @@
 
 import hashlib
 import re
+import tomllib
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -9,21 +10,55 @@ from typing import Any
 
 from tuchanka.cluster.state_store.record import FORMAT
 from tuchanka.migrations.changed_defaults import write_old_defaults
-from tuchanka.migrations.helper_switches import remove_helper_switches
-from tuchanka.migrations.single_messages import replace_single_messages
 from tuchanka.migrations.state import State
+lazy from tuchanka.topology.edit import set_key
 
-TEXT_STEPS: tuple[Callable[[str], str], ...] = (remove_helper_switches, replace_single_messages)
-"""A recorded run may have no format number, so each step returns a text that needs no change as it is."""
+SWITCHES = (
+    *("first_aid", "postgres_watch", "pacemaker_watch", "paf_order", "paf_shortcuts", "forget_address"),
+    *("refuse_elsewhere", "caught_up", "fencing_at_once"),
+)
+"""Up to version 0.4.0, the table ``[helpers]`` had a switch for each helper."""
+SINGLE_MESSAGES = frozenset(
+    {"promoted", "running-alone", "synchronous", "rejoined", "needs-administrator", "alarm", "alarm-cleared", "alive"}
+)
+"""Until 0.4.0, a receiver could ask for single messages about events and alarms, which incidents now report."""
 FORMAT_COMMENT = "# Recorded by tuchanka in format "
 TOPOLOGY_FILES = ("topology.toml", "topologies/*.toml", "changes/retired/*.toml", "changes/notes/replaced.*")
 JOURNAL = "changes/journal.json"
 
 
+def remove_helper_switches(text: str) -> str:
+    """Return the topology without the former switches in ``[helpers]``, one for each of tuchanka's cluster add-ons.
+
+    If all were off, ``stock = true`` (no add-ons) replaces them. A cluster with only some add-ons gets all: to
+    ``apply`` it looks outdated, and an update changes the nodes' files before the CIB. That order is safe for new
+    add-ons: the CIB names their agents, and shortens the wait for fencing, only when all nodes have them.
+    """
+    helpers = tomllib.loads(text).get("helpers", {})
+    if all(helpers.get(name) is False for name in SWITCHES):
+        text = set_key(text, ("helpers", "stock"), value=True)
+    for name in filter(helpers.__contains__, SWITCHES):
+        text = set_key(text, ("helpers", name), None)
+    return text
+
+
+def replace_single_messages(text: str) -> str:
+    """Return the topology with the former per-event subscriptions of its notification receivers set to "incident"."""
+    for name, receiver in tomllib.loads(text).get("notify", {}).get("receivers", {}).items():
+        events = receiver.get("events", [])
+        if not SINGLE_MESSAGES.isdisjoint(events):
+            replaced = dict.fromkeys("incident" if event in SINGLE_MESSAGES else event for event in events)
+            text = set_key(text, ("notify", "receivers", name, "events"), [*replaced])
+    return text
+
+
 def upgrade_topology(text: str) -> str:
-    """Return a stored topology without the keys that this version no longer has."""
+    """Return a stored topology without the keys that this version no longer has.
+
+    A recorded run may have no format number, so each step returns a text that needs no change as it is.
+    """
     with suppress(ValueError, TypeError, LookupError, AttributeError, RecursionError):  # the loader names the mistake
-        for step in TEXT_STEPS:
+        for step in (remove_helper_switches, replace_single_messages):
             text = step(text)
     return text
 
