@@ -3,6 +3,8 @@
 from functools import cache
 from typing import TYPE_CHECKING
 
+from tuchanka.base.files import File
+
 if TYPE_CHECKING:
     from jinja2 import Environment
 
@@ -25,3 +27,11 @@ def _environment(package: str) -> "Environment":
 def fill(package: str, template: str, **values: object) -> str:
     """Return the template of the package's folder ``templates`` with the values filled in."""
     return _environment(package).get_template(template).render(values)
+
+
+def render_timer(package: str, template: str, unit: str, /, **values: object) -> dict[str, File]:
+    """Return path → file of a timer and its service, from ``TEMPLATE.timer.j2`` and ``TEMPLATE.service.j2``."""
+    return {
+        f"/etc/systemd/system/{unit}.{kind}": File(fill(package, f"{template}.{kind}.j2", **values))
+        for kind in ("service", "timer")
+    }

@@ -39,7 +39,7 @@ from tuchanka.services.base import (
 )
 from tuchanka.services.claims import OwnedPath
 from tuchanka.services.node_package import render_program
-from tuchanka.services.templating import fill
+from tuchanka.services.templating import fill, render_timer
 from tuchanka.topology.endpoint import replicates_through_vip
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.links import list_client_subnets
@@ -47,7 +47,6 @@ from tuchanka.topology.services import Directory
 from tuchanka.topology.types import DIRECTORY, KDC, Cluster, Topology
 
 PACKAGE = "tuchanka.services.accounts"
-SYSTEMD = "/etc/systemd/system"
 KEYTABS = "/etc/tuchanka/keytabs"
 """What a node's keytabs are made from: orders for ktutil(1), or the user's own keytab in Base64."""
 SERVER_KEYTAB = "/etc/tuchanka/postgres.keytab"
@@ -104,33 +103,22 @@ class AccountsService(Service):
             primaries[:0] = (cluster.node(name).address for name in names)
         values = {"principal": REPLICATOR, "keytab": STANDBY_KEYTAB, "primaries": primaries}
         values["program"] = TICKETS_PROGRAM
-        return {TICKETS_PROGRAM: File(fill(PACKAGE, "tickets.sh.j2", **values), mode=0o755)} | {
-            f"{SYSTEMD}/{TICKETS}.{kind}": File(fill(PACKAGE, f"tickets.{kind}.j2", **values))
-            for kind in ("service", "timer")
-        }
+        script = File(fill(PACKAGE, "tickets.sh.j2", **values), mode=0o755)
+        return {TICKETS_PROGRAM: script} | render_timer(PACKAGE, "tickets", TICKETS, **values)
 
     def _roles(self, topology: Topology, node: str, its: Directory) -> dict[str, File]:
         """Return path → file of the program and timers that sync roles from the LDAP directory ``its``."""
         instances = _here(topology, node)
+        groups = topology.accounts.groups
         synced = [
-            Synced(
-                instance.name,
-                instance.postgresql,
-                instance.port,
-                its.uri,
-                its.base,
-                its.reader,
-                topology.accounts.groups,
-            )
+            Synced(instance.name, instance.postgresql, instance.port, its.uri, its.base, its.reader, groups)
             for instance in instances
         ]
-        return {SYNCED: File(synced_json(synced)), **render_program("roles-sync")} | {
-            f"{SYSTEMD}/{roles_unit(instance.name)}.{kind}": File(
-                fill(PACKAGE, f"roles.{kind}.j2", instance=instance, program=ROLES_PROGRAM)
-            )
-            for instance in instances
-            for kind in ("service", "timer")
-        }
+        files = {SYNCED: File(synced_json(synced)), **render_program("roles-sync")}
+        for instance in instances:
+            unit = roles_unit(instance.name)
+            files |= render_timer(PACKAGE, "roles", unit, instance=instance, program=ROLES_PROGRAM)
+        return files
 
     def secret_files(self, topology: Topology, machine: str, secrets: Mapping[str, str]) -> Mapping[str, File]:
         """Return path → file of a node with the keys of its server and its standbys, and the directory's password."""

@@ -19,7 +19,7 @@ from tuchanka.services.accounts.names import (
 )
 from tuchanka.services.base import TLS_CERTIFICATE, TLS_KEY, HostedService, and_then_primary
 from tuchanka.services.claims import OwnedPath, Port
-from tuchanka.services.templating import fill
+from tuchanka.services.templating import fill, render_timer
 from tuchanka.topology.services import LDAPS, Directory
 from tuchanka.topology.types import DIRECTORY, KDC, Topology
 
@@ -28,7 +28,6 @@ KDC_FOLDER = "/etc/krb5kdc"
 PRINCIPALS = f"{KDC_FOLDER}/principals"
 KDC_PASSWORD = f"{KDC_FOLDER}/password"
 KEYTAB = f"{KDC_FOLDER}/keytab"
-SYSTEMD = "/etc/systemd/system"
 COPY = "kdc-copy"
 KDC_PORT, KPROP_PORT = 88, 754
 
@@ -54,10 +53,7 @@ class KdcService(HostedService):
         values = {"realm": topology.domain.upper(), "encryption": ENCRYPTION, "folder": KDC_FOLDER, "others": others}
         files = {f"{KDC_FOLDER}/kdc.conf": File(fill(PACKAGE, "kdc.conf.j2", **values))}
         if self._copies(topology, machine):
-            files |= {
-                f"{SYSTEMD}/{COPY}.{kind}": File(fill(PACKAGE, f"kdc-copy.{kind}.j2", **values))
-                for kind in ("service", "timer")
-            }
+            files |= render_timer(PACKAGE, "kdc-copy", COPY, **values)
         elif others:
             files[f"{KDC_FOLDER}/kpropd.acl"] = File(f"host/{first}@{topology.domain.upper()}\n")
         return files

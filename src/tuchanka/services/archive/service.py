@@ -36,11 +36,8 @@ from tuchanka.node.archive.paths import (
 )
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, Service
 from tuchanka.services.claims import OwnedPath, Port
-from tuchanka.services.node_package import (
-    read_node_file,
-    render_program,
-)
-from tuchanka.services.templating import fill
+from tuchanka.services.node_package import read_node_file, render_program
+from tuchanka.services.templating import fill, render_timer
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.services import Archive
 from tuchanka.topology.types import DAY_S, Cluster, Topology
@@ -346,10 +343,8 @@ class ArchiveService(Service):
         if archive.second:
             marker = f"MARKER={archive.second.path}/{MARKER}\n" if archive.second.directory else ""
             files[SECOND.locate(SETTINGS)] = File(f"# What differs from {SETTINGS}.\n{marker}")
-        files |= {
-            PUSH: File(read_resource("push.pl"), mode=0o755),
-            FETCH: File(read_resource("fetch.pl"), mode=0o755),
-        }
+        files[PUSH] = File(read_resource("push.pl"), mode=0o755)
+        files[FETCH] = File(read_resource("fetch.pl"), mode=0o755)
         files |= {BOUNDED: File(read_resource("bounded.pl")), SPOOL: File(read_resource("spool.pl"))}
         if any(place.directory for place in archive.repositories.values()):
             files |= {PROBE: File(read_resource("probe.pl"), mode=0o755)}
@@ -360,18 +355,12 @@ class ArchiveService(Service):
             files[f"{UNITS}/{SERVER}.d/sessions.conf"] = File(f"[Service]\nEnvironment={json.dumps(options)}\n")
         files |= render_program("archive-keeper") | render_program("archive-check", CHECKER)
         for entry in schedules:
-            for kind in ("service", "timer"):
-                text = fill(PACKAGE, f"checker.{kind}.j2", kept=entry, program=CHECKER)
-                files[f"{UNITS}/archive-check-{entry.name}.{kind}"] = File(text)
+            files |= render_timer(PACKAGE, "checker", f"archive-check-{entry.name}", kept=entry, program=CHECKER)
             place = Repository(entry.repository)
             settings = (place.locate(CONF), place.locate(SECRETS), KEPT, place.locate(own_conf(entry.instance)))
             condition = " ".join(place.redirect((IS_DUE, entry.instance, entry.paths.data, PG_SOCKETS, *settings)))
-            files |= {
-                f"{UNITS}/{keeper_unit(entry.name)}.{kind}": File(
-                    fill(PACKAGE, f"keeper.{kind}.j2", kept=entry, program=KEEPER, condition=condition)
-                )
-                for kind in ("service", "timer")
-            }
+            unit = keeper_unit(entry.name)
+            files |= render_timer(PACKAGE, "keeper", unit, kept=entry, program=KEEPER, condition=condition)
         return files
 
     def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:

@@ -13,7 +13,7 @@ from tuchanka.base.files import File
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, HostedService
 from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.services.store import ACCESS_KEY, BUCKET, PORT, REGION, SECRET
-from tuchanka.services.templating import fill
+from tuchanka.services.templating import fill, render_timer
 from tuchanka.topology.types import STORE, Topology
 
 PACKAGE = "tuchanka.services.store"
@@ -89,8 +89,7 @@ class StoreService(HostedService):
             "/etc/nginx/nginx.conf": File(fill(PACKAGE, "nginx.conf.j2", **values)),
             PROGRAM: File(f"#!/usr/bin/python3\n{program}", mode=0o755),
             f"{SYSTEMD}/store-bucket.service": File(fill(PACKAGE, "bucket.service.j2", program=PROGRAM)),
-            f"{SYSTEMD}/store-tidy.service": File(fill(PACKAGE, "tidy.service.j2", servers=tidied, folder=FOLDER)),
-            f"{SYSTEMD}/store-tidy.timer": File(fill(PACKAGE, "tidy.timer.j2")),
+            **render_timer(PACKAGE, "tidy", "store-tidy", servers=tidied, folder=FOLDER),
         }
 
     def secret_files(self, topology: Topology, machine: str, secrets: Mapping[str, str]) -> Mapping[str, File]:
