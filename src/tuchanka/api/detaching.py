@@ -1,13 +1,16 @@
 """The sequences of ``detach``: planned, after a disaster, and the rescue of a delayed replica."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any
 
 from tuchanka.api.call import Call
 from tuchanka.api.opening import load_topology, lock_deployment, lock_servers, require_recent_nodes
 from tuchanka.api.recovery_times import read_recovery_time
 from tuchanka.api.running import run
 from tuchanka.base.errors import InputError, TuchankaError
+from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.replicas.keepers import read_mark
 from tuchanka.cluster.replicas.marks import OLD_AUTHORITY
@@ -46,27 +49,24 @@ def detach_replica(call: Call, name: str, review: Review, *, is_disaster: bool, 
     if servers is None:
         return Detachment(cluster.name, detached=True)
     plan = Detachment(cluster.name, [f"{name}: promote the replica, and leave it as a plain PostgreSQL service"])
-    if run(read_mark(servers.machine(name), OLD_AUTHORITY)):
-        return _finish_interrupted(call, servers, name, plan, review, is_disaster=is_disaster)
+    if run(read_mark(servers.machine(name), OLD_AUTHORITY)):  # after this mark, only the replica is needed
+        plan = _take_if_accepted(call, plan, review, partial(promotion.finish_detach, servers, name))
+        if plan.detached and not is_disaster:
+            _end_record(call, plan.cluster)
+        return plan
     if is_disaster:
         return _abandon(call, servers, name, plan, review, force=force)
     return _hand_over(call, servers, name, plan, review)
 
 
-def _finish_interrupted(
-    call: Call, servers: Servers, name: str, plan: Detachment, review: Review, *, is_disaster: bool
+def _take_if_accepted(
+    call: Call, plan: Detachment, review: Review, work: Callable[[Progress], Coroutine[Any, Any, object]]
 ) -> Detachment:
-    """If ``review`` accepts, finish a replica's promotion that has passed its point of no return.
-
-    That needs only the replica; unless ``is_disaster``, the old nodes are told. Return the plan, marked as
-    ``detached`` if it was carried out.
-    """
+    """Do the ``work`` of a plan if ``review`` accepts it; return the plan, marked as ``detached`` in that case."""
     if not review(plan):
         return plan
     with call.frontend.show_progress() as progress:
-        run(promotion.finish_detach(servers, name, progress))
-    if not is_disaster:
-        _end_record(call, plan.cluster)
+        run(work(progress))
     return replace(plan, detached=True)
 
 
@@ -80,33 +80,27 @@ def _end_record(call: Call, cluster: str) -> None:
 
 
 def _hand_over(call: Call, replica: Servers, name: str, plan: Detachment, review: Review) -> Detachment:
-    """If ``review`` accepts, stop the cluster for good and promote the replica ``name`` once it has all WAL.
+    """If ``review`` accepts, stop the cluster for good and promote the replica ``name`` once it has all WAL."""
 
-    Return the plan with its losses, marked as ``detached`` if it was carried out.
-    """
+    async def work(progress: Progress) -> None:
+        await carry_out(servers, handover.describe_detach(servers, replica, name, progress), progress)
+
     with lock_servers(call) as servers:
         require_recent_nodes(call, servers)
         first = f"{plan.cluster}: stop the cluster for good", f"{name}: replay all WAL, so that no commit is lost"
         plan = replace(plan, steps=[*first, *plan.steps], losses=run(handover.check_planned(servers, name)))
-        if not review(plan):
-            return plan
-        with call.frontend.show_progress() as progress:
-            run(carry_out(servers, handover.describe_detach(servers, replica, name, progress), progress))
-    return replace(plan, detached=True)
+        return _take_if_accepted(call, plan, review, work)
 
 
 def _abandon(call: Call, servers: Servers, name: str, plan: Detachment, review: Review, *, force: bool) -> Detachment:
-    """If ``review`` accepts the losses, promote the replica ``name`` without the lost nodes and their lock.
+    """If ``review`` accepts the losses, promote the replica ``name`` without the lost nodes and their lock."""
 
-    Return the plan with its losses, marked as ``detached`` if it was carried out.
-    """
+    async def work(progress: Progress) -> None:
+        await carry_out(servers, disaster.describe_disaster(servers, name, progress, force=force), progress)
+
     with call.frontend.show_progress() as progress, progress.step("inspect", name) as note:
         plan = replace(plan, losses=run(disaster.check_disaster(servers, name, note, force=force)))
-    if not review(plan):
-        return plan
-    with call.frontend.show_progress() as progress:
-        run(carry_out(servers, disaster.describe_disaster(servers, name, progress, force=force), progress))
-    return replace(plan, detached=True)
+    return _take_if_accepted(call, plan, review, work)
 
 
 def rescue_replica(call: Call, name: str, time: str, review: Review) -> Detachment:
