@@ -132,12 +132,12 @@ def apply_changes(
             *_, later = replace(change, deployment=deployment.at(latest.topology)).apply_once(options)
             outcome = Outcome(later.plan, _pick_worst_gaps(outcome.gaps, later.gaps)) if later else outcome
         if not options.dry_run:
-            run(verify_replication(deployment.at(survey.topology), outcome.plan if outcome else survey.plan))
-        if not options.dry_run and survey.plan.replicas and not outcome:
-            with call.frontend.show_progress() as progress:
-                run(update_replicas(with_topology(deployment, survey.topology), survey.plan.replicas, progress))
-        if not options.dry_run:
-            _verify_declared_logins(call, deployment.at(survey.topology), outcome.plan if outcome else survey.plan)
+            plan = outcome.plan if outcome else survey.plan
+            run(verify_replication(deployment.at(survey.topology), plan))
+            if plan.replicas and not outcome:
+                with call.frontend.show_progress() as progress:
+                    run(update_replicas(with_topology(deployment, survey.topology), plan.replicas, progress))
+            _verify_declared_logins(call, deployment.at(survey.topology), plan)
     left = outcome.plan.differences if outcome else work.left
     return ApplyResult(
         Proposal(survey.topology, survey.plan, (*work.steps, *list_replica_steps(survey.plan))), left, outcome
