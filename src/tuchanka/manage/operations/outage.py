@@ -8,7 +8,7 @@ from typing import Literal
 
 from tuchanka.base.errors import DeploymentError, NoWay, TuchankaError
 from tuchanka.base.instance_paths import PG_SOCKETS
-from tuchanka.base.waiting import wait_until
+from tuchanka.base.waiting import truth, wait_until
 from tuchanka.cluster.contract.stack import primary_of, stack_of
 from tuchanka.cluster.deployment.hold import LockLost
 from tuchanka.cluster.deployment.model import Deployment
@@ -195,16 +195,11 @@ async def _measure[T](
         events.append(event)
         watch.feed(event)
 
-    async def steady() -> bool:
-        return watch.steady
-
-    async def back() -> bool:
-        return watch.is_stable(time.monotonic())
-
     def why_not() -> str:
         error = next((event.error for event in reversed(events) if isinstance(event, Write)), "")
         return watch.describe_missing() + (f" ({error})" if error else "")
 
+    steady, back = truth(lambda: watch.steady), truth(lambda: watch.is_stable(time.monotonic()))
     config = configure(deployment, [(cluster, instance)], rate=2 * deployment.topology.heartbeat.rate)
     async with recording(deployment, config, sink):
         with progress.step("heartbeat", instance.name):

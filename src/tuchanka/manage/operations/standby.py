@@ -32,13 +32,11 @@ async def take_out_of_standby(
     stack = stack_of(cluster)
     await require_consent_to_return(deployment, cluster, [node])
     node_state = (await stack.observe(deployment, cluster)).node(node)
-    if not (node_state.stack_running or node_state.silent) and await end_planned_work(
-        deployment, cluster, "standby", node
-    ):
-        await restore_copies(
-            deployment, await plan_restore(deployment, RestoreRequest(cluster, node), progress), progress
-        )
-    work = await stack_of(cluster).take_out_of_standby(deployment, cluster, node)
+    is_stopped = not (node_state.stack_running or node_state.silent)
+    if is_stopped and await end_planned_work(deployment, cluster, "standby", node):
+        plan = await plan_restore(deployment, RestoreRequest(cluster, node), progress)
+        await restore_copies(deployment, plan, progress)
+    work = await stack.take_out_of_standby(deployment, cluster, node)
     with progress.step("unstandby", node) as note:
         return await work(note)
 

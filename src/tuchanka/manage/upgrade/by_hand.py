@@ -16,6 +16,7 @@ from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node
+from tuchanka.node.postgres.recover import is_standby
 from tuchanka.topology.instance import Instance
 
 SETTINGS = "postgresql.conf"
@@ -84,7 +85,7 @@ async def set_by_hand(deployment: Deployment, instance: Instance, new: InstanceP
             dropped += [f"{line}: {why}" for line, why in rejected.items()]
         lines = _system(await _read(node, f"{old.data}/{SYSTEM}"))
         rejected = await _wrong(node, new, lines)
-        standby = (await node.run(["test", "-e", f"{old.data}/standby.signal"], check=False)).status == 0
+        standby = await is_standby(node, old)
         rejected |= {line: f"{name} is a standby" for line in lines if standby}
         kept += [f"ALTER SYSTEM: {line}" for line in lines if line not in rejected]
         dropped += [f"ALTER SYSTEM: {line}: {why}" for line, why in rejected.items()]
