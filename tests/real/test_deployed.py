@@ -31,6 +31,7 @@ from tuchanka.services import registry, store
 from tuchanka.services.accounts import names
 from tuchanka.services.accounts.servers import keytab_text
 from tuchanka.topology.load import parse
+from tuchanka.topology.types import BUCKET
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
@@ -49,7 +50,7 @@ runs = ["store", "kdc", "directory"]
 ARCHIVE = f"""\
 [archive]
 endpoint = "{DEPOT}"
-bucket = "{store.BUCKET}"
+bucket = "{BUCKET}"
 key_file = "s3.key"
 ca_file = "ca.pem"
 passphrase_file = "passphrase"

@@ -1,9 +1,5 @@
 """A real S3 store on a machine beside the clusters: OpenStack Swift behind TLS. Pure."""
 
-from tuchanka.topology.types import BUCKET
-
-__all__ = ["ACCESS_KEY", "BUCKET", "PORT", "REGION", "SECRET"]
-
 ACCESS_KEY = "archive:writer"
 """The access key: Swift's account and user."""
 SECRET = "store"  # noqa: S105 - the name of a secret

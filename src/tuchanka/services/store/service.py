@@ -12,9 +12,9 @@ from importlib import resources
 from tuchanka.base.files import File
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, HostedService
 from tuchanka.services.claims import OwnedPath, Port
-from tuchanka.services.store import ACCESS_KEY, BUCKET, PORT, REGION, SECRET
+from tuchanka.services.store import ACCESS_KEY, PORT, REGION, SECRET
 from tuchanka.services.templating import fill, render_timer
-from tuchanka.topology.types import STORE, Topology
+from tuchanka.topology.types import BUCKET, STORE, Topology
 
 PACKAGE = "tuchanka.services.store"
 HASH = "store_hash"
