@@ -382,12 +382,10 @@ def _convert_gap(gap: Gap) -> results.Downtime:
 
 
 def _convert_difference(found: Difference) -> results.Difference:
-    """Return a plan's internal difference as the API's public ``Difference``."""
     return results.Difference(found.where, found.subject, found.origin, found.consequence, found.lines)
 
 
 def _convert_plan(proposal: Proposal) -> results.Plan:
-    """Return an internal plan as the API's public ``Plan``."""
     plan, topology = proposal.plan, proposal.topology
     return results.Plan(
         empty=plan.empty,

@@ -151,7 +151,6 @@ def _parse_file(call: Call, *, existing: bool = False) -> Topology:
 
 
 def _refuse_unsupported(call: Call, topology: Topology) -> None:
-    """Raise ``DeploymentError`` unless the command works on these servers."""
     command, where = call.command, topology.source
     if command not in FROM_FILES and any(cluster.found and cluster.found.files for cluster in topology.clusters):
         what = f"'{command}' needs the servers, but this topology was made from files"

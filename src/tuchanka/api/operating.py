@@ -258,7 +258,6 @@ def _confirm_cold_start(call: Call, deployment: Deployment, cluster: Cluster, co
 
 
 def _report_absent_nodes(call: Call, cluster: Cluster, away: Sequence[str]) -> None:
-    """Report the nodes that were unreachable when the cluster was started."""
     if absent := ", ".join(away):
         call.frontend.inform(
             f"{cluster.name} runs without {absent}: run 'tuchanka restore {cluster.name}' when the node is reachable"

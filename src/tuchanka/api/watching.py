@@ -63,7 +63,6 @@ class ClusterWatch:
     """
 
     def __init__(self, deployment: Deployment, chosen: tuple[Cluster, ...], say: Callable[[str], str] = str) -> None:
-        """Watch the ``chosen`` clusters; ``say`` rewords the text of each problem for the reader."""
         self.deployment, self.chosen, self.say = deployment, chosen, say
         self.here: Callable[[str], str] = (
             partial(by_hand, managed=deployment.topology.managed) if deployment.topology.adopted else str

@@ -158,7 +158,6 @@ def keep_old_defaults(text: str, applied_text: str) -> str:
 
 
 def _write_keys(text: str, defaults: tuple[NewDefault, ...]) -> str:
-    """Return the TOML text with each of these keys set to its old default."""
     return set_keys(text, {default.path: default.old for default in defaults}) if defaults else text
 
 

@@ -79,7 +79,6 @@ def upgrade_applied_topology(text: str, marker: dict[str, Any]) -> str:
 
 
 def _read_format(marker: dict[str, Any]) -> int:
-    """Return the state format's number from the parsed lab.json, or 0."""
     return int(marker.get("format", marker.get("version", 0)))
 
 

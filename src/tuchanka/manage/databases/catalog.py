@@ -172,7 +172,6 @@ async def add_contents(primary: Runner, instance: Instance, catalog: Catalog) ->
 
 
 def _parse_grants(pairs: Sequence[Sequence[str]]) -> Grants:
-    """Return the grants in a JSON array of pairs."""
     return frozenset((role, privilege) for role, privilege in pairs)
 
 
@@ -183,7 +182,6 @@ def _parse_role(facts: dict[str, Any]) -> ExistingRole:
 
 
 def _parse_contents(answer: Mapping[str, Any]) -> Contents:
-    """Return the contents in the JSON object of ``CONTENTS``."""
     objects = tuple(
         Objects(alike["kind"], tuple(alike["names"] or ()), _parse_grants(alike["grants"]))
         for alike in answer["objects"]

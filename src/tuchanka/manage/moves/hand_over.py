@@ -89,7 +89,6 @@ def scheduled_jobs(jobs: Sequence[Job], there: Sequence[Job]) -> list[str]:
 
 
 def _in(databases: Iterable[str]) -> str:
-    """Return the SQL condition that a pg_cron job belongs to one of these databases."""
     return f"database in ({', '.join(map(literal, databases))})"
 
 

@@ -389,7 +389,6 @@ def _plain(locale: str) -> str:
 
 
 def _some(names: Sequence[str]) -> str:
-    """Return the first few names, joined by commas, and how many more there are."""
     more = len(names) - SHOWN
     return ", ".join(names[:SHOWN]) + (f" and {more} more" if more > 0 else "")
 
@@ -434,7 +433,6 @@ async def find_request(deployment: Deployment, what: str, to: str) -> Request:
 
 
 def _must_have_no_rival(deployment: Deployment, request: Request) -> None:
-    """Raise ``InputError`` if an unfinished move conflicts with the requested one."""
     if other := rival(record.read_all(deployment.path), request.move):
         what = f"{other.name} is still being moved from {other.source} to {other.target}"
         hint = f"first run 'tuchanka move finish {other.name}'"

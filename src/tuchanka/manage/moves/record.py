@@ -63,7 +63,6 @@ class Move:
 
 
 def _locate(move: Move) -> Record[Move]:
-    """Return the handle of the JSON file, in the deployment's state folder, that records this database move."""
     return Record(f"moves/{quote(move.name, safe='')}.json", Move)
 
 

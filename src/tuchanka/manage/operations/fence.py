@@ -76,7 +76,6 @@ def require_device(cluster: Cluster, node: str) -> FencingDevice:
 
 
 async def _read_power_state(deployment: Deployment, node: str) -> str:
-    """Return whether the machine is on, where its provider knows."""
     machine = deployment.machine(node)
     return await machine.power_state() if isinstance(machine, Power) else ""
 

@@ -23,7 +23,6 @@ from tuchanka.topology.types import Cluster
 
 
 def _reachable(state: ClusterState, instance: Instance) -> list[str]:
-    """Return the instance's nodes that are powered on and have answered."""
     return [node for node in instance.nodes if state.node(node).power == "on" and not state.node(node).silent]
 
 

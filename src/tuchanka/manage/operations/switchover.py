@@ -134,7 +134,6 @@ async def _check_target(deployment: Deployment, instance: Instance, switch: Swit
 async def _prewarm_target(
     deployment: Deployment, instance: Instance, switch: Switch, seconds: float, progress: Progress
 ) -> None:
-    """Have the target read the pages that the primary has cached, for at most so many seconds."""
     with progress.step("prewarm", switch.target) as note:
         source, target = deployment.machine(switch.source), deployment.machine(switch.target)
         try:

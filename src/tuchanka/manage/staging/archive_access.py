@@ -153,7 +153,6 @@ def _describe_store(
 
 
 def _list_tls_options(prefix: str, directory: str) -> list[str]:
-    """Return pgBackRest's ``PREFIX-ca-file``, ``-cert-file`` and ``-key-file`` lines for PEM files in a directory."""
     return [f"{prefix}-{name}-file={directory}/{name}.pem" for name in ("ca", "cert", "key")]
 
 

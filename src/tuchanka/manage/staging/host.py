@@ -199,5 +199,4 @@ async def delete_generation(host: Node, copy: StagingCopy, generation: str) -> N
 
 
 def _list_data(copy: StagingCopy) -> list[str]:
-    """Return the two data directories of a staging copy, between which its refreshes alternate."""
     return [copy.locate(generation).data for generation in GENERATIONS]

@@ -218,7 +218,6 @@ async def take_back(deployment: Deployment, upgrade: Upgrade) -> None:
 
 
 async def _stop(machine: Node, instance: Instance) -> None:
-    """Stop this version of the instance on the machine, if it runs."""
     if await pg_ctl.port(machine, instance.paths):
         await pg_ctl.stop(machine, instance.paths)
 

@@ -121,7 +121,6 @@ async def _has_reached(machine: Node, phase: Phase) -> bool:
 
 
 def _voting_nodes(deployment: Deployment, cluster: Cluster) -> list[Node]:
-    """Return the cluster's database nodes that are etcd members."""
     return [
         deployment.machine(member.name) for member in members(deployment.topology, cluster) if member in cluster.nodes
     ]

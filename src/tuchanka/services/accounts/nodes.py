@@ -204,5 +204,4 @@ class AccountsService(Service):
 
 
 def _here(topology: Topology, node: str) -> tuple[Instance, ...]:
-    """Return the instances that have a copy on the node."""
     return tuple(instance for instance in topology.cluster_of(node).instances if node in instance.nodes)

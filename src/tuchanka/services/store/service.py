@@ -158,5 +158,4 @@ class StoreService(HostedService):
 
 
 def _of_swift(text: str) -> File:
-    """Return a file with this text that only the user swift can read."""
     return File(text, mode=0o600, owner="swift", group="swift")
