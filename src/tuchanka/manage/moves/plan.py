@@ -8,7 +8,7 @@ from typing import Any, Literal
 
 from tuchanka.base.errors import DeploymentError, InputError, UnknownName
 from tuchanka.base.sizes import size
-from tuchanka.base.waiting import together
+from tuchanka.base.waiting import both, together
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.manage.moves import record
 from tuchanka.manage.moves.copying import COMPARABLE, GENERATED_SINCE, poor, read_globals
@@ -123,9 +123,7 @@ class Facts:
 async def ask_server(side: Side, databases: tuple[str, ...]) -> Facts:
     """Collect what a move's plan needs from a server and these databases; also samples their read rate."""
     room = ["df", "--output=avail", "--block-size=1", side.paths.data]
-    df, server = await together(
-        side.machine.run(room), side.psql_long(OF_SERVER, what="the inspection of the server")
-    )
+    df, server = await both(side.machine.run(room), side.psql_long(OF_SERVER, what="the inspection of the server"))
     beside = await read_globals(side)
     server_facts = json.loads(server)
     shelved = tuple(name for name in databases if name in server_facts["shelved"])
