@@ -52,13 +52,14 @@ def replace_single_messages(text: str) -> str:
     return text
 
 
-def upgrade_topology(text: str) -> str:
-    """Return a stored topology without the keys that this version no longer has.
+TEXT_STEPS: tuple[Callable[[str], str], ...] = (remove_helper_switches, replace_single_messages)
+"""A recorded run may have no format number, so each step returns a text that needs no change as it is."""
 
-    A recorded run may have no format number, so each step returns a text that needs no change as it is.
-    """
+
+def upgrade_topology(text: str) -> str:
+    """Return a stored topology without the keys that this version no longer has."""
     with suppress(ValueError, TypeError, LookupError, AttributeError, RecursionError):  # the loader names the mistake
-        for step in (remove_helper_switches, replace_single_messages):
+        for step in TEXT_STEPS:
             text = step(text)
     return text
 
