@@ -43,7 +43,6 @@ class AdjustmentStep(ShownStep):
     @property
     @override
     def target(self) -> str:
-        """The name of the node or cluster that the step changes."""
         return self.adjustment.where
 
 

@@ -62,7 +62,6 @@ async def add_lockouts(deployment: Lab | Servers, topology: Topology, plan: Plan
 
 
 def _locate_rules(instance: Instance) -> str:
-    """Return the path of the instance's pg_hba.conf."""
     return f"{instance.paths.config}/pg_hba.conf"
 
 
@@ -74,7 +73,6 @@ def _list_staying_proxies(applied: Instance | None, desired: Instance) -> list[s
 
 
 def _report(machine: str, clients: Iterable[str]) -> list[Problem]:
-    """Return a warning for each of the machine's connected clients, which the new access rules would refuse."""
     what = "the new rules would refuse a client that is connected now: "
     return [Problem(machine, what + client, HINT, "warning") for client in sorted({*clients})]
 

@@ -126,5 +126,4 @@ def _report_raised(
 
 
 def _format_array(words: Iterable[str]) -> str:
-    """Return the words as an SQL ``text[]`` expression."""
     return f"array[{','.join(map(literal, words))}]::text[]"

@@ -82,7 +82,6 @@ def describe_plan(plan: Plan, topology: Topology) -> Iterator[str]:
 
 
 def _describe_former_owner(owner: FormerOwner) -> Iterator[str]:
-    """Yield the plan's lines about a machine that is taken over from another deployment."""
     yield f"{owner.machine}: is taken over from another deployment"
     yield f"  {owner.doubt or 'the servers of this topology have replaced all its nodes'}"
     yield "  its services are stopped, and its files are moved aside"
@@ -92,14 +91,12 @@ def _describe_former_owner(owner: FormerOwner) -> Iterator[str]:
 
 
 def _describe_takeover(takeover: Takeover) -> Iterator[str]:
-    """Yield the plan's lines about the takeover of an existing PostgreSQL server: what stays, and what changes."""
     yield f"{takeover.instance}: takes over the server {takeover.server} on {takeover.node}"
     yield from ("  what stays", *(f"    {line}" for line in takeover.kept))
     yield from ("  what changes with the restart", *(f"    {line}" for line in takeover.changed), "")
 
 
 def _describe_sizings(sizing: Sizing) -> Iterator[str]:
-    """Yield the plan's lines with the PostgreSQL settings that are derived for an instance, applied or suggested."""
     if sizing.is_applied:
         yield f"{sizing.instance}: settings for {sizing.basis}"
         yield "  to override a value, add it to the instance's settings"
@@ -112,7 +109,6 @@ def _describe_sizings(sizing: Sizing) -> Iterator[str]:
 
 
 def _describe_versions(plan: Plan) -> Iterator[str]:
-    """Yield the plan's lines that name the tuchanka version on the machines, and this computer's if it differs."""
     alike: dict[Stamp, list[str]] = {}
     for machine, stamp in plan.stamps.items():
         alike.setdefault(stamp, []).append(machine)

@@ -115,7 +115,6 @@ def _format_toml(value: object) -> str:
 
 
 def _describe_ssh(members: Sequence[Member], config: str | None) -> dict[str, object]:
-    """Return the table ``ssh``: the SSH configuration file, and the hosts that differ from their machines' names."""
     hosts = {member.name: member.facts.host for member in members if member.name != member.facts.host}
     return {key: value for key, value in (("config", config), ("hosts", hosts)) if value}
 
@@ -310,7 +309,6 @@ def _choose_second_repository(witness: str, option: str | None, ask: Ask) -> dic
 
 
 def _list_warnings(members: Sequence[Member]) -> Iterator[str]:
-    """Yield ``init``'s warnings about two nodes and a witness: no VIP, DHCP, NAT, or an existing PostgreSQL."""
     if _find_vip_subnet(members[0].attachment, members[1].attachment) is None:
         yield "no VIP can cross the router between the nodes, so clients list both; see docs/applications.md"
     for member in members:

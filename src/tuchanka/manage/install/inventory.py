@@ -108,7 +108,6 @@ def list_required_files(topology: Topology, machine: str) -> Iterator[tuple[str,
 
 
 def _find_key(topology: Topology, instance: Instance) -> str:
-    """Return the dotted key of the instance's table in the topology file."""
     return instance_key(next(cluster for cluster in topology.clusters if instance in cluster.instances), instance)
 
 

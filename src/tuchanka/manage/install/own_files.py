@@ -248,7 +248,6 @@ PROXY_READERS = {"certificate_file": certificates_in, "key_file": read_private_k
 
 
 def _list_proxy_files(topology: Topology) -> Iterator[tuple[str, str, Callable[[Path], object]]]:
-    """Yield the topology key, the path and the validating reader of each TLS file that is configured for a proxy."""
     for cluster in topology.clusters:
         for instance in cluster.instances:
             paths = instance.proxy.tls_files if instance.proxy else {}

@@ -95,7 +95,6 @@ def _is_rival(chosen: OwnedPath, other: OwnedPath) -> bool:
 
 
 def _split(path: str) -> list[str]:
-    """Return a path's components, with the standard symlinks such as /lib resolved."""
     return resolve_links(path).split("/")
 
 

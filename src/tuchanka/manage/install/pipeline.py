@@ -239,7 +239,6 @@ async def take_snapshot(lab: Lab, name: str, progress: Progress) -> None:
 
 
 def _list_made(lab: Lab) -> list[Machine]:
-    """Return the lab's machines that have been created."""
     return [lab.machine(machine.name) for machine in lab.topology.machines if lab.made(machine.name)]
 
 

@@ -52,7 +52,6 @@ def _locate_debtors(what: Renewable) -> Marks:
 
 
 def _select_debtors(deployment: Deployment, what: Renewable, names: Collection[str]) -> list[str]:
-    """Return those of the named machines that lack the renewed secrets of this kind."""
     debtors = _locate_debtors(what).read(deployment.path)
     return [name for name in names if name in debtors]
 
@@ -202,14 +201,12 @@ async def _trust(deployment: Deployment, cluster: Cluster, names: Collection[str
 
 
 async def _stage_passwords(deployment: Deployment, node: str, progress: Progress) -> str:
-    """Put a node's new password files beside the files in use, and return the node's name."""
     with progress.step("passwords", node):
         await _stage(deployment.machine(node), password_files(deployment, node))
     return node
 
 
 async def _switch_passwords(deployment: Deployment, node: str) -> str:
-    """Replace a node's password files by the staged files, and return the node's name."""
     await _switch(deployment.machine(node), password_files(deployment, node))
     return node
 

@@ -100,7 +100,6 @@ async def _lacks_paf(topology: Topology, machine: Node) -> bool:
 
 
 async def _find_uninstalled(topology: Topology, machine: Node, packages: Collection[str]) -> tuple[str, ...]:
-    """Return those of the packages that are not installed on the machine."""
     if not packages:
         return ()
     return (

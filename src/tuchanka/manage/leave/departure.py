@@ -157,7 +157,6 @@ def _require_passphrase(topology: Topology) -> None:
 
 
 def _list_members(topology: Topology) -> set[str]:
-    """Return a label for each machine and instance of a topology, such as "the machine db1"."""
     instances = (f"the instance {instance.name}" for cluster in topology.clusters for instance in cluster.instances)
     return {*(f"the machine {machine.name}" for machine in topology.machines), *instances}
 

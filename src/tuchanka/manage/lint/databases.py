@@ -47,7 +47,6 @@ def _list_cluster_names(instance: Instance, *names: str) -> set[str]:
 
 
 def _check_database(instance: Instance, database: Database, key: str) -> Iterator[Problem]:
-    """Yield the errors in the table ``key`` of one database."""
     if database.name in {*SYSTEM_DATABASES, *_list_cluster_names(instance, HEARTBEAT)}:
         yield Problem(key, "this database belongs to PostgreSQL or to the cluster", "choose another name")
     elif len(database.reader_group.encode()) > NAME_BYTES or database.reader_group.startswith("pg_"):

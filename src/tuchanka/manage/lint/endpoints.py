@@ -60,7 +60,6 @@ def _lint_nat(topology: Topology) -> Iterator[Problem]:
 
 
 def _lint_ipv6(cluster: Cluster, instance: Instance) -> Iterator[Problem]:
-    """Yield a problem if IPv6 clients are allowed, but the server, its VIP or its proxy has only IPv4."""
     if network := next((network for network in instance.client_networks if ":" in network), ""):
         key = f"{instance_key(cluster, instance)}.client_networks"
         if "*" not in instance.listen_addresses:

@@ -41,7 +41,6 @@ def check_networks(topology: Topology) -> Iterator[Problem]:
 
 
 def _check_lab(topology: Topology) -> Iterator[Problem]:
-    """Yield an error for each reason why this lab can't have separate client and replication networks."""
     if topology.provider != "nspawn":
         yield Problem(KEY, "a lab's virtual machines have only one network", 'use provider = "nspawn"')
     if len(topology.subnets) > 1 or topology.network.has_distance:
@@ -54,7 +53,6 @@ def _check_lab(topology: Topology) -> Iterator[Problem]:
 
 
 def _check_cluster(topology: Topology, cluster: Cluster) -> Iterator[Problem]:
-    """Yield the problems of a cluster with separate client and replication networks: addresses, VIPs and proxies."""
     if not has_two_networks(cluster):
         return
     attached = next(node.name for node in cluster.nodes if node.client_address)

@@ -49,7 +49,6 @@ def _target_names(topology: Topology) -> Iterator[tuple[str, str]]:
 
 
 def _instance_names(topology: Topology) -> Iterator[tuple[str, str]]:
-    """Yield the dotted topology key and the name of every instance."""
     for cluster in topology.clusters:
         for instance in cluster.instances:
             yield instance_key(cluster, instance), instance.name

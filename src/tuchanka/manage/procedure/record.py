@@ -62,10 +62,6 @@ class NodeCopies:
     """
 
     def __init__(self, deployment: Deployment, urgent_clusters: Collection[str] = ()) -> None:
-        """Prepare to copy the journal of unfinished operations to the nodes, tracking which of them answer.
-
-        ``send_urgently`` waits only for the first answer from a node of the ``urgent_clusters``.
-        """
         self._deployment = deployment
         clusters = map(deployment.topology.cluster, urgent_clusters)
         self._urgent_nodes = {node.name for cluster in clusters for node in cluster.nodes}

@@ -121,7 +121,6 @@ class _Run:
     """One command's run of a procedure. ``change`` is its report, and ``earlier`` that of a lost command."""
 
     def __init__(self, deployment: Deployment, procedure: Procedure) -> None:
-        """Prepare the journal's record of this run, with its user and start time, and read an interrupted run's."""
         self.folder, self.procedure = deployment.path, procedure
         self.copies = NodeCopies(deployment, procedure.clusters if procedure.is_urgent else ())
         self.earlier = read_entry(self.folder, procedure.entry).report
@@ -208,5 +207,4 @@ class _Run:
         return rest
 
     def _write_report(self, report: OpenChange | None) -> None:
-        """Store this operation's progress ``report`` in its journal entry; None clears the report."""
         write_entry(self.folder, replace(read_entry(self.folder, self.procedure.entry), report=report))

@@ -180,7 +180,6 @@ def _plan_instance(change: TopologyChange, cluster: Cluster, instance: Instance)
 
 
 def _needs_restart(differences: Iterable[Difference]) -> bool:
-    """Say whether correcting any of the differences takes a restart of PostgreSQL."""
     return any(difference.consequence == "restart" for difference in differences)
 
 

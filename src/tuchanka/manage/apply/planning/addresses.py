@@ -49,7 +49,6 @@ def _pair_server_vips(was: Instance, now: Instance) -> Iterator[tuple[Vip, Vip |
 
 
 def _list_vips(topology: Topology) -> list[Vip]:
-    """Return the VIPs of all instances."""
     return [vip for instance in map_instances(topology).values() for vip in instance.vips]
 
 

@@ -35,7 +35,6 @@ def archiving_nodes(cluster: Cluster) -> list[str]:
 
 
 def _list_archivers(topology: Topology) -> list[str]:
-    """Return the names of the nodes that archive WAL; none if the topology has no archive."""
     return [name for cluster in topology.clusters for name in archiving_nodes(cluster)] if topology.archive else []
 
 

@@ -124,7 +124,6 @@ def _report_used_ports(machine: str, ports: Iterable[int], listening: str) -> It
 
 
 def _report_claims(machine: str, claims: Iterable[PortClaim]) -> Iterator[Problem]:
-    """Yield a problem for each claim, which names another program that would take one of the cluster's ports."""
     yield from (Problem(machine, claim.problem, claim.remedy) for claim in claims)
 
 
@@ -174,7 +173,6 @@ def find_obstacles(topology: Topology, machine: str, shown: Mapping[str, str], *
 
 
 def _report_foreign_files(machine: str, paths: Iterable[str]) -> Iterator[Problem]:
-    """Yield an obstacle for each of these files, which tuchanka did not write and would overwrite."""
     for path in paths:
         yield Problem(machine, f"{path} was not written by tuchanka, and would be replaced", "move the file away")
 

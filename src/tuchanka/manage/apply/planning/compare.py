@@ -114,7 +114,6 @@ def _find_unloaded_file(wanted: Wanted, observed: Observed, path: str) -> Differ
 
 
 def _format_rights(file: File) -> str:
-    """Return a file's mode and ownership, as in ``644 root:root``."""
     return f"{file.mode:o} {file.owner}:{file.group}"
 
 

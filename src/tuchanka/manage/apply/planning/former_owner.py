@@ -37,7 +37,6 @@ HAS_DATA = {
 
 
 def _list_own_addresses(topology: Topology) -> list[str]:
-    """Return all addresses of this topology's nodes."""
     nodes = (node for cluster in topology.clusters for node in cluster.nodes)
     return [str(address) for node in nodes for address in list_addresses(node)]
 

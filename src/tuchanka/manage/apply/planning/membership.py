@@ -83,7 +83,6 @@ def changes_timeouts(old: Topology, new: Topology) -> bool:
 
 
 def _map_copies(cluster: Cluster) -> dict[tuple[str, str], Copy]:
-    """Return (instance name, node) → (instance, node) for each copy of an instance in the cluster."""
     return {(instance.name, node): (instance, node) for instance in cluster.instances for node in instance.nodes}
 
 

@@ -142,7 +142,6 @@ def _add_reverts(deployment: Deployment, topology: Topology, plan: Plan) -> Plan
 
 
 def _warn_of_lone_pair(cluster: str) -> Problem:
-    """Return the warning about a cluster whose synchronous primary runs without its only standby."""
     what = "is running alone, so apply only updates programs and timeouts on the machines that it can reach"
     hint = f"run 'tuchanka restore {cluster}', and then apply again; for a lost node, see docs/emergencies.md"
     return Problem(cluster, what, hint, "warning")

@@ -165,7 +165,6 @@ def _check_primary_vip(name: str, applied: Topology, desired: Topology) -> str:
 
 
 def _list_services(topology: Topology) -> set[str]:
-    """Return the names of the optional services that the topology uses, such as ``kdc`` or ``zabbix``."""
     return {service.name for service in registry.used(topology)}
 
 

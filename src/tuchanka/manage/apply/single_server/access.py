@@ -95,7 +95,6 @@ async def remove_rules(machine: Node, hba_file: str) -> None:
 
 
 def _name_unit(instance: Instance, purpose: str) -> str:
-    """Return the name of an instance's transient systemd unit for a ``purpose``, such as ``hold-wal``."""
     return f"tuchanka-{purpose}-{instance.name}"
 
 

@@ -47,7 +47,6 @@ def find_server_obstacles(topology: Topology, instance: Instance, server: Single
 
 
 def _check_identity(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Finding]:
-    """Yield a problem and hint if the server to take over is a standby, of another version, or wrongly registered."""
     if server.in_recovery:
         yield f"the server on port {instance.port} is a standby", "set data_from to its primary's node"
     if server.version != instance.postgresql:
@@ -56,7 +55,6 @@ def _check_identity(topology: Topology, instance: Instance, server: SingleServer
 
 
 def _check_registration(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Finding]:
-    """Yield a problem and hint if the system's service doesn't manage the server, or the instance has its name."""
     if not server.name:
         what = f"the system's PostgreSQL service doesn't manage the server of {server.running['config_file']}"
         yield what, system_of(topology).unmanaged_server
@@ -65,7 +63,6 @@ def _check_registration(topology: Topology, instance: Instance, server: SingleSe
 
 
 def _check_layout(instance: Instance, server: SingleServer) -> Iterator[Finding]:
-    """Yield a problem and hint for each data, WAL or tablespace directory that the instance can't use as it is."""
     paths = instance.paths
     if server.is_fixed:
         what = f"a restore could not rename {server.data}: it is a link, a mount point or in root's directory"
@@ -81,7 +78,6 @@ def _check_layout(instance: Instance, server: SingleServer) -> Iterator[Finding]
 
 
 def _check_names(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Finding]:
-    """Yield a problem and hint for each role or database of the standalone server whose name the cluster needs."""
     for role in list_own_roles(topology.cluster_with_instance(instance.name)):
         if role in server.roles:
             yield f"the role {role} exists, and the cluster needs that name", "rename the role"
@@ -174,7 +170,6 @@ def list_warnings(topology: Topology, instance: Instance, server: SingleServer) 
 
 
 def _check_slots(instance: Instance, server: SingleServer) -> Iterator[Finding]:
-    """Yield a problem and hint if the standalone server has replication slots that a failover would lose."""
     lost = [slot for slot in list_kept_slots(instance, server) if not (slot.failover and instance.failover_slots)]
     hint = "plan to set up their clients again"
     if any(slot.plugin for slot in lost):
@@ -184,14 +179,12 @@ def _check_slots(instance: Instance, server: SingleServer) -> Iterator[Finding]:
 
 
 def _check_dependents(server: SingleServer) -> Iterator[Finding]:
-    """Yield a problem and hint for each job that will fail once the OS no longer manages the standalone server."""
     for dependent in server.dependents:
         what = f"{dependent} will fail, because the system will no longer know {server.version}/{server.name}"
         yield what, "replace it with a job that connects by host and port, or with [archive] for backups"
 
 
 def _check_logins(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Finding]:
-    """Yield a problem and hint for shadowed pg_hba.conf rules, and if only postgres may read postgresql.conf."""
     hidden: dict[str, str] = {}
     for node in instance.nodes:
         text = machine_files(topology, node)[f"{instance.paths.config}/pg_hba.conf"].content
@@ -206,7 +199,6 @@ def _check_logins(topology: Topology, instance: Instance, server: SingleServer) 
 
 
 def _format_rule(line: str) -> str:
-    """Return a line of pg_hba.conf or pg_ident.conf for a message: single-spaced, with its secrets masked."""
     return mask_secrets(" ".join(line.split()))
 
 

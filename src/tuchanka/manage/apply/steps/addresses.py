@@ -70,7 +70,6 @@ class WithAllAddresses(Step):
 
     @override
     async def take(self, context: Context) -> None:
-        """Take the other step with a topology whose servers accept each address, and whose standbys follow none."""
         await self.step.take(_widen_context(context))
 
 
@@ -141,7 +140,6 @@ class DrainOldAddresses(AddressStep):
 
     @override
     def list_pauses(self, cluster: Cluster) -> Iterable[str]:
-        """Say for each old address what its clients notice."""
         for change in self.changes:
             remedy = f"until they connect to {change.new}" if change.new else "until they use another endpoint"
             proxy = cluster.instance(change.instance).proxy
@@ -150,7 +148,6 @@ class DrainOldAddresses(AddressStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Refuse new connections to the old addresses, and end the sessions there after their transactions."""
         with context.progress.step("drain", self.cluster):
             await self.refuse_old_addresses(context, DRAIN_S + SWITCH_S)
             try:
@@ -184,7 +181,6 @@ class RemoveInterimAddresses(AddressStep):
 
     @override
     def list_pauses(self, cluster: Cluster) -> Iterable[str]:
-        """Say what the clients of the proxies' new addresses notice."""
         return (f"clients of {change.new} wait some seconds" for change in self.changes if change.is_of_proxies)
 
     @override
@@ -206,7 +202,6 @@ class ReleaseOldAddresses(AddressStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Wait until the stack serves the new addresses, and remove the old addresses from all nodes."""
         with context.progress.step("old VIP", self.cluster):
             for change in self.changes:
                 instance, nodes = self.find_servers(context, change)

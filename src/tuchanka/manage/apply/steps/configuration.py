@@ -31,7 +31,6 @@ class ChangeFiles(FileStep, MachineStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Write the step's files on the machine, and run the commands that activate them, such as a reload."""
         topology, machine = context.deployment.topology, context.deployment.machine(self.machine)
         with context.progress.step("write", self.machine):
             await write_files(machine, topology, self.paths)
@@ -46,7 +45,6 @@ class ChangeServices(ChangeFiles):
 
     @override
     async def take(self, context: Context) -> None:
-        """Install, reconfigure or stop the machine's optional services, such as a proxy, and activate the files."""
         deployment, earlier = context.deployment, [*context.transition.earlier.values()]
         with context.progress.step("equip", self.machine):
             await machines.change_services(deployment, earlier, self.machine, self.paths)
@@ -62,12 +60,10 @@ class ChangeSharedConfiguration(ClusterStep):
 
     @override
     def summarize(self, topology: Topology) -> str:
-        """Return the step's text in the plan, which names the cluster's CIB or DCS."""
         return f"change the {configuration_of(topology.cluster(self.cluster)).shared_name}"
 
     @override
     def list_subjects(self) -> Collection[tuple[str, str]]:
-        """Return (cluster, key) for each key of the CIB or DCS that the step changes."""
         return [(self.cluster, key) for key in self.keys]
 
     @override
@@ -78,7 +74,6 @@ class ChangeSharedConfiguration(ClusterStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Set the step's keys in the CIB or DCS; new fencing devices are tested first."""
         deployment, cluster = context.deployment, context.deployment.topology.cluster(self.cluster)
         with context.progress.step("share", self.cluster):
             if context.work.is_rehearsed_late:
@@ -96,7 +91,6 @@ class ReloadStack(FileStep, ClusterStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Write files such as corosync.conf on all nodes, reload them at once, then activate each node in turn."""
         deployment, topology, stable = context.deployment, context.deployment.topology, context.transition.stable
         cluster = stable.topology.cluster(self.cluster)
         stack, nodes = stack_of(cluster), deployment.nodes(cluster)
@@ -121,12 +115,10 @@ class ReloadReachableNodes(ReloadStack):
 
     @override
     def list_subjects(self) -> Collection[tuple[str, str]]:
-        """Return (node, path) for each file that the step writes."""
         return [(node, path) for node in self.nodes for path in self.paths]
 
     @override
     async def take(self, context: Context) -> None:
-        """Write files such as corosync.conf on the reachable nodes, and reload them where the stack may run."""
         deployment, topology = context.deployment, context.deployment.topology
         cluster = topology.cluster(self.cluster)
         with context.progress.step("reload", self.cluster):
@@ -149,12 +141,10 @@ class RestartStack(FileStep, ClusterStep):
 
     @override
     def list_vacated_nodes(self, instance: str) -> Collection[str]:
-        """Return the nodes from which the step moves any instance's primary: all that it restarts."""
         return self.nodes
 
     @override
     def predict_downtime(self, plan: Plan, cluster: Cluster) -> Downtime:
-        """Return why writes will be interrupted: Pacemaker or Patroni restarts on the nodes in turn."""
         return Downtime.STACK_RESTART
 
     @override
@@ -167,7 +157,6 @@ class RestartStack(FileStep, ClusterStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Take each node out of the cluster in turn, write its files, and let it rejoin; primaries come last."""
         deployment, stable, progress = context.deployment, context.transition.stable, context.progress
         cluster = stable.topology.cluster(self.cluster)
         for node in update.order_nodes(await up.wait_healthy(stable, cluster, progress)):
@@ -194,12 +183,10 @@ class RunServiceSql(ClusterStep):
 
     @override
     def uses_extensions_of(self, instance: str) -> bool:
-        """Say whether this instance's extensions must be checked first: only if the step runs its SQL there."""
         return instance == self.instance
 
     @override
     async def take(self, context: Context) -> None:
-        """Run on the instance's primary the SQL that new or changed optional services, such as proxies, need."""
         deployment, stable = context.deployment, context.transition.stable
         cluster = stable.topology.cluster(self.cluster)
         instance, applied = cluster.instance(self.instance), context.transition.applied.topology

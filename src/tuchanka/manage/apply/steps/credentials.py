@@ -23,17 +23,14 @@ class Renewal(Step):
     @property
     @override
     def target(self) -> str:
-        """The name of the deployment or cluster whose credentials are renewed."""
         return self.owner
 
     @override
     def list_log_entries(self) -> Sequence[str]:
-        """Return the line for ``plan --log`` that names the renewed credentials, as in "new passwords"."""
         return [f"new {self.kind}"]
 
     @override
     async def take(self, context: Context) -> None:
-        """Install the newly generated passwords or certificates on the machines of each running cluster."""
         for cluster in context.list_serving_clusters():
             await renewal.complete(context.deployment, cluster, context.progress)
 
@@ -56,7 +53,6 @@ class RenewCertificates(Renewal):
 
     @override
     async def take(self, context: Context) -> None:
-        """Generate and install new certificates, and tell the user which of their own are not renewed."""
         renewal.renew(context.deployment, self.kind)
         await super().take(context)
         rotation.note_unrenewed_certificates(context.list_serving_clusters())
@@ -67,7 +63,6 @@ class Rotation(Renewal):
 
     @override
     def list_tasks(self, context: Context) -> Sequence[Task]:
-        """Return the resumable tasks of this half of the CA's rotation: adding the new CA, or moving to it."""
         clusters = context.list_serving_clusters()
         return rotation.list_tasks(context.deployment, self.kind, clusters, context.plan.replicas, context.progress)
 

@@ -20,12 +20,10 @@ class ChangeDatabases(ClusterStep):
 
     @override
     def list_subjects(self) -> Collection[tuple[str, str]]:
-        """Return the instance with each role or database whose manual changes the step reverts."""
         return [(self.instance, subject) for subject in self.taken_over]
 
     @override
     def uses_extensions_of(self, instance: str) -> bool:
-        """Say whether this instance's extensions must be checked first: only if the step may create them there."""
         return instance == self.instance
 
     @override

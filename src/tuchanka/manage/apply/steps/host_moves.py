@@ -40,7 +40,6 @@ class CertifyNewAddress(MachineStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Issue and install certificates for the machine's new address; restart its backup server, if it has one."""
         deployment = context.deployment
         with context.progress.step("certificate", self.machine):
             forget_certificates(deployment.folder, [self.machine])
@@ -87,7 +86,6 @@ class DismissWitness(MachineStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Remove the clusters' quorum state from the former witness, unless it is unreachable or was never set up."""
         former = next(
             deployment
             for deployment in context.transition.earlier.values()
@@ -151,7 +149,6 @@ class AbandonArchive(MachineStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Record the new repository host as the archive's location without any backups; move a partial copy aside."""
         deployment = context.deployment
         with context.progress.step("archive", self.machine):
             # pgBackRest can neither use nor begin an archive that has only some of its files.
@@ -169,7 +166,6 @@ class ResumeArchiving(ClusterStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Start the new repository host's server, take a full backup if there is none, and push the waiting WAL."""
         deployment, cluster = context.deployment, context.deployment.topology.cluster(self.cluster)
         instance, host = cluster.instance(self.instance), _open_repository(deployment).machine
         with context.progress.step("archive", instance.name) as note:
@@ -188,7 +184,6 @@ class ResumeArchiving(ClusterStep):
 
 
 async def _write_secrets(deployment: Deployment, machine: str) -> None:
-    """Write all of a machine's secret files, such as its certificates and keys."""
     secrets = all_secrets(deployment, machine)
     await write_files(deployment.machine(machine), deployment.topology, secrets, secrets)
 

@@ -33,7 +33,6 @@ class InstallMachines(Step):
     @property
     @override
     def target(self) -> str:
-        """The name of the deployment, under which the plan lists this step."""
         return self.deployment
 
     @override
@@ -82,7 +81,6 @@ class RejoinMachine(MachineStep):
 
     @override
     def list_new_copies(self, topology: Topology) -> Sequence[Copy]:
-        """Return (instance, node) for each instance on the rejoining machine, which may need a base backup."""
         return [(instance, self.machine) for instance in instances_on(topology, self.machine)]
 
     @override
@@ -120,10 +118,6 @@ class RetireMachine(MachineStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Uninstall a machine that the topology no longer has, if it is reachable, and record its removal.
-
-        Its data is kept. A lab's machine is shut down.
-        """
         text, deployment = context.transition.find_last_with(self.machine)
         topology, name = deployment.topology, self.machine
         if not deployment.made(name):
@@ -151,7 +145,6 @@ class UpdateReplica(MachineStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Install or update the replica's machine, and wait for any new copy of the data, and for its restarts."""
         await update_replicas(context.deployment, [self.machine], context.progress)
         for restart in context.plan.replica_restarts:
             if restart.replica == self.machine:

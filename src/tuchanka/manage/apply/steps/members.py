@@ -53,7 +53,6 @@ class CreateCluster(ClusterStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Create the cluster on its installed machines, and start it."""
         cluster = context.deployment.topology.cluster(self.cluster)
         await machines.create_cluster(context.deployment, cluster, context.change_number, context.progress)
 
@@ -74,7 +73,6 @@ class CreateInstance(ClusterStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Create a new instance's data directories on all its nodes, unless an earlier run has; start no server."""
         deployment, cluster = context.deployment, context.deployment.topology.cluster(self.cluster)
         instance = cluster.instance(self.instance)
         if changes.read_note(deployment.path, "instance", instance.name) == changes.MADE:
@@ -95,12 +93,10 @@ class CopyInstance(CopyStep):
 
     @override
     def list_new_copies(self, topology: Topology) -> Sequence[Copy]:
-        """Return the one (instance, node) pair that gets a base backup."""
         return [(topology.cluster_of(self.machine).instance(self.instance), self.machine)]
 
     @override
     async def take(self, context: Context) -> None:
-        """Give the node the instance's dependencies, TLS trust, and a base backup from the primary."""
         deployment, cluster = context.deployment, context.deployment.topology.cluster_of(self.machine)
         instance = cluster.instance(self.instance)
         await machines.install_dependencies(deployment, instance, self.machine, context.progress)
@@ -119,7 +115,6 @@ class ChangeVoters(FileStep, ClusterStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Write the new quorum membership on all nodes, then start the added nodes and forget the removed nodes."""
         deployment, topology = context.deployment, context.deployment.topology
         cluster = topology.cluster(self.cluster)
         reshape = find_member_changes(cluster, context.transition.topologies)
@@ -137,23 +132,19 @@ class LeaveCluster(MachineStep):
 
     @override
     def list_vacated_nodes(self, instance: str) -> Collection[str]:
-        """Return the nodes from which the step moves any instance's primary: the node that leaves."""
         return [self.machine]
 
     @override
     def concerns(self, cluster: Cluster) -> bool:
-        """Say whether the step changes this cluster: whether it is the cluster that the node leaves."""
         return cluster.name == self.cluster
 
     @override
     def predict_downtime(self, plan: Plan, cluster: Cluster) -> Downtime | None:
-        """Predict a switchover if the leaving node may have a primary; otherwise ``None``, for no downtime."""
         # The plan does not observe a node that is being removed, so a primary that it lacks may be there.
         return None if plan.has_all_primaries(cluster) else Downtime.SWITCHOVER
 
     @override
     async def take(self, context: Context) -> None:
-        """Move the primaries off a removed node and take it out; if it is down, wait until it counts as lost."""
         deployment = context.transition.narrow_with(self.machine)
         cluster = deployment.topology.cluster_of(self.machine)
         stack = stack_of(cluster)
@@ -171,7 +162,6 @@ class MovePrimaryAway(CopyStep):
 
     @override
     def list_vacated_nodes(self, instance: str) -> Collection[str]:
-        """Return the nodes from which the step moves this instance's primary; none for another instance."""
         return [self.machine] if instance == self.instance else []
 
     @override
@@ -180,7 +170,6 @@ class MovePrimaryAway(CopyStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Switch the instance over if its primary is on the node that loses its copy, and wait for health."""
         deployment = context.transition.narrow_with(self.machine, self.instance)
         cluster = deployment.topology.cluster_of(self.machine)
         instance = cluster.instance(self.instance)
@@ -196,7 +185,6 @@ class SetDataAside(CopyStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Stop the node's server of a removed instance or copy, and rename its data directory to keep it."""
         _, deployment = context.transition.find_last_with(self.machine, self.instance)
         cluster, machine = deployment.topology.cluster_of(self.machine), deployment.machine(self.machine)
         instance = cluster.instance(self.instance)

@@ -44,7 +44,6 @@ class ReplacementStep(Step):
     @property
     @override
     def target(self) -> str:
-        """The name of the cluster whose node is replaced."""
         return self.replacement.cluster
 
     @property
@@ -59,7 +58,6 @@ class NewNodeStep(ReplacementStep):
     @property
     @override
     def target(self) -> str:
-        """The name of the new node, which this step of a node's replacement changes."""
         return self.replacement.new
 
 
@@ -70,10 +68,6 @@ class StartStoppedNodes(ReplacementStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Before a node's replacement is retried, start its cluster's reachable nodes, except the new node.
-
-        Nothing is done once the new node has taken over the old node's vote.
-        """
         replacer, applied = Replacer(context.transition, self.replacement), context.transition.applied
         if replacer.has_exchanged_voters:
             return
@@ -116,12 +110,10 @@ class CopyToNewNode(NewNodeStep):
 
     @override
     def list_new_copies(self, topology: Topology) -> Sequence[Copy]:
-        """Return (instance, node) for each base backup that the replacing node gets."""
         return [(instance, self.replacement.new) for instance in instances_on(topology, self.replacement.new)]
 
     @override
     async def take(self, context: Context) -> None:
-        """Give the replacing node each instance's dependencies, TLS trust, and a base backup from the primary."""
         replacer, deployment = Replacer(context.transition, self.replacement), context.deployment
         for instance, node in self.list_new_copies(deployment.topology):
             await machines.install_dependencies(deployment, instance, node, context.progress)
@@ -153,7 +145,6 @@ class MovePrimaries(ReplacementStep):
 
     @override
     def list_vacated_nodes(self, instance: str) -> Collection[str]:
-        """Return the nodes from which the step moves any instance's primary: those that are being replaced."""
         return self.replacement.old
 
     @override
@@ -182,7 +173,6 @@ class StopOldNode(ReplacementStep):
 
     @override
     def predict_downtime(self, plan: Plan, cluster: Cluster) -> Downtime | None:
-        """Predict a switchover if the replaced node may have a primary; otherwise ``None``, for no downtime."""
         # The plan does not observe the old node, so a primary that it lacks may be there.
         return None if plan.has_all_primaries(cluster) else Downtime.SWITCHOVER
 
@@ -211,12 +201,10 @@ class ExchangeVoters(NewNodeStep):
 
     @override
     def list_pauses(self, cluster: Cluster) -> Iterable[str]:
-        """Describe the interruptions of writes, other than a switchover, that the node's replacement causes."""
         return list_pauses(cluster, self.replacement.new)
 
     @override
     async def take(self, context: Context) -> None:
-        """Record the new topology as applied, write its files, and give the old node's vote to the new node."""
         replacer, deployment = Replacer(context.transition, self.replacement), context.deployment
         cluster, new, old = replacer.cluster, self.replacement.new, self.replacement.old
         if replacer.has_exchanged_voters:
@@ -240,7 +228,6 @@ class AdmitCandidate(NewNodeStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Make the replacing node a failover candidate, update the CIB or DCS, and bring the cluster up."""
         replacer, deployment = Replacer(context.transition, self.replacement), context.deployment
         cluster, new, old = replacer.cluster, self.replacement.new, self.replacement.old
         await replacer.succession.admit_candidate(deployment, cluster, new, old, context.progress)
@@ -257,11 +244,6 @@ class Replacer:
     """
 
     def __init__(self, transition: Transition, replacement: Replacement) -> None:
-        """Derive what the steps of a node's replacement share.
-
-        ``desired`` is the deployment with the new node instead of the old node, and ``joint`` has both.
-        ``succession`` has the stack's own operations for the replacement.
-        """
         self.transition, self.replacement, self.desired = transition, replacement, transition.deployment
         joint_topology = join_topologies(replacement, self.desired.topology, transition.topologies)
         self.joint = with_topology(self.desired, joint_topology)
@@ -331,7 +313,6 @@ class Replacer:
             await activate_files(deployment.machine(name), deployment.topology, local_paths)
 
     async def _reload_servers(self, name: str) -> None:
-        """Reload the configuration of each PostgreSQL server that runs on the machine ``name``."""
         machine = self.joint.machine(name)
         for instance in instances_on(self.joint.topology, name):
             if await pg_ctl.port(machine, instance.paths) is not None:

@@ -51,12 +51,10 @@ class ConfigureServer(FileStep, CopyStep):
 
     @override
     def uses_extensions_of(self, instance: str) -> bool:
-        """Say whether this instance's extensions must be checked first: only if the step configures its server."""
         return instance == self.instance
 
     @override
     async def rehearse(self, context: Context) -> None:
-        """Raise if PostgreSQL would not start with the new files; a throwaway server tests them."""
         with context.progress.step("try", self.machine):
             await self._try_files(context.deployment)
 
@@ -68,10 +66,6 @@ class ConfigureServer(FileStep, CopyStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Write a server's configuration, reset overriding parameters, reload, and wait for the new values.
-
-        If a restart will follow, a checkpoint comes first.
-        """
         deployment, machine = context.deployment, context.deployment.machine(self.machine)
         instance = context.transition.stable.topology.cluster_of(self.machine).instance(self.instance)
         with context.progress.step("configure", self.machine):
@@ -100,7 +94,6 @@ class RestartServer(CopyStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Restart the server once that is safe, and wait for its new settings and for a healthy cluster."""
         stable = context.transition.stable
         cluster, primary = stable.topology.cluster_of(self.machine), context.plan.primaries.get(self.instance, "")
         instance = cluster.instance(self.instance)
@@ -118,7 +111,6 @@ class RestartStandby(RestartServer):
 
     @override
     async def restart(self, deployment: Deployment, cluster: Cluster, instance: Instance) -> None:
-        """Restart the standby's PostgreSQL server in place, without changing its role."""
         await configuration_of(cluster).restart_in_place(deployment, cluster, instance, self.machine)
 
 
@@ -161,7 +153,6 @@ class RestartPrimary(RestartServer):
 
     @override
     async def restart(self, deployment: Deployment, cluster: Cluster, instance: Instance) -> None:
-        """Restart the primary without a switchover, while pooling proxies hold their clients' transactions."""
         async with pause_clients(deployment, instance, self.machine):
             await configuration_of(cluster).restart_in_place(deployment, cluster, instance, self.machine)
 
@@ -174,7 +165,6 @@ class SwitchOver(RestartServer):
 
     @override
     def list_vacated_nodes(self, instance: str) -> Collection[str]:
-        """Return the nodes from which the step moves this instance's primary; none for another instance."""
         return [self.machine] if instance == self.instance else []
 
     @override
@@ -183,7 +173,6 @@ class SwitchOver(RestartServer):
 
     @override
     async def restart(self, deployment: Deployment, cluster: Cluster, instance: Instance) -> None:
-        """Restart the primary by a switchover, after which it runs as a standby with its new settings."""
         await switch_over(deployment, cluster, instance, Silent(), measure=False)
 
 

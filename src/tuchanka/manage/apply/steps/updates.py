@@ -47,12 +47,10 @@ class InstallRequirements(MachineStep):
 
     @override
     def list_subjects(self) -> Collection[tuple[str, str]]:
-        """Return (machine, requirement) for each difference of the plan that this step removes."""
         return [(self.machine, requirement) for requirement in self.requirements]
 
     @override
     async def take(self, context: Context) -> None:
-        """Install the packages, locales and files that the machine's instances require; check their extensions."""
         deployment, machine = context.deployment, context.deployment.machine(self.machine)
         with context.progress.step("supply", self.machine):
             await add_packages(deployment.topology, machine)
@@ -70,7 +68,6 @@ class InstallSecrets(FileStep, MachineStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Install a machine's missing packages, and write the secret files ``paths``, by its earlier topology."""
         _, deployment = context.transition.find_last_with(self.machine)
         topology, machine = deployment.topology, deployment.machine(self.machine)
         secrets = machines.all_secrets(deployment, self.machine)
@@ -91,12 +88,10 @@ class MigrateCluster(ClusterStep):
 
     @override
     def list_log_entries(self) -> Sequence[str]:
-        """Return this migration's line for ``plan --log``."""
         return [f"{self.cluster}: {self.title}"]
 
     @override
     async def take(self, context: Context) -> None:
-        """Run the cluster's pending migration with this step's title, against the topology that was applied last."""
         applied = context.transition.applied
 
         async def write(machine: str, paths: Collection[str]) -> None:
@@ -120,7 +115,6 @@ class AdmitProxies(FileStep, CopyStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Create the proxies' roles if this server is the primary, write its pg_hba.conf, and reload if it runs."""
         deployment = self.choose_deployment(context)
         instance = deployment.topology.cluster_of(self.machine).instance(self.instance)
         machine = deployment.machine(self.machine)
@@ -155,7 +149,6 @@ class UpdatePrograms(FileStep, MachineStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Update tuchanka's files on a machine; then wait for its cluster's health, where that can be expected."""
         transition, stable = context.transition, context.transition.stable
         with context.progress.step("update", self.machine):
             await self._replace_files(transition.find_last_with(self.machine)[1])
@@ -192,12 +185,10 @@ class StopForUpdate(ClusterStep):
 
     @override
     def list_pauses(self, cluster: Cluster) -> Iterable[str]:
-        """Return the text by which the plan warns of this step's downtime."""
         return ["no service while both nodes are updated"]
 
     @override
     async def take(self, context: Context) -> None:
-        """Stop the cluster, as last applied, because its old programs can't run beside the updated ones."""
         applied = context.transition.applied
         await up.stop_cluster(applied, applied.topology.cluster(self.cluster), context.progress)
 
@@ -210,7 +201,6 @@ class StartAfterUpdate(ClusterStep):
 
     @override
     async def take(self, context: Context) -> None:
-        """Start the cluster that was stopped for tuchanka's update, as last applied, and wait until it is healthy."""
         applied = context.transition.applied
         await up.bring_up(applied, applied.topology.cluster(self.cluster), context.progress)
 
