@@ -6,7 +6,7 @@ from tuchanka.base.errors import Problem
 from tuchanka.cluster.contract.blueprint import blueprint_of, group_clusters_by_stack
 from tuchanka.services.zabbix.names import ZABBIX
 from tuchanka.topology.traits import NAMES, traits_of
-from tuchanka.topology.types import Cluster, Topology
+from tuchanka.topology.types import Topology
 
 
 def witness_stands_apart(topology: Topology) -> Iterator[Problem]:
@@ -15,12 +15,8 @@ def witness_stands_apart(topology: Topology) -> Iterator[Problem]:
         return
     users = [cluster for cluster in topology.clusters if cluster.witness]
     if not (users or topology.has_archive_on_witness):
-        yield Problem(
-            "witness",
-            "no cluster uses the witness",
-            "set witness = true in a cluster, or remove [witness]",
-            "warning",
-        )
+        hint = "set witness = true in a cluster, or remove [witness]"
+        yield Problem("witness", "no cluster uses the witness", hint, "warning")
     place = topology.witness.site
     local = [cluster.name for cluster in users if any(node.site == place for node in cluster.nodes)]
     if local:
@@ -41,8 +37,16 @@ def fencing_holds(topology: Topology) -> Iterator[Problem]:
             )
             yield Problem(key, what, 'set ["device", "watchdog"], or accept that risk', "warning")
         if not cluster.fencing.device:
-            yield from _unused(cluster)
-        yield from _two_nodes(cluster)
+            for node in (node for node in cluster.nodes if node.bmc is not None):
+                what, hint = "no fencing level uses this BMC", 'set fencing.levels = ["device", "watchdog"]'
+                yield Problem(f"clusters.{cluster.name}.nodes.{node.name}.bmc", what, hint, "warning")
+        elif cluster.fencing.watchdog and len(cluster.nodes) == 2 and not cluster.witness:
+            # sbd resets a lone node (sbd-cluster.c, CHECK_TWO_NODE).
+            what = (
+                "with two nodes and no witness, losing one node triggers the watchdog of the other, so the "
+                "surviving node is reset too"
+            )
+            yield Problem(key, what, 'set ["device"], or add witness = true')
 
 
 def servers_heal_themselves(topology: Topology) -> Iterator[Problem]:
@@ -62,26 +66,6 @@ def servers_heal_themselves(topology: Topology) -> Iterator[Problem]:
                 what = "a former primary with unreplicated commits waits for an administrator"
                 hint = "use synchronous replication, or set accept_loss = true"
                 yield Problem(f"clusters.{cluster.name}.instances.{instance.name}", what, hint, "warning")
-
-
-def _unused(cluster: Cluster) -> Iterator[Problem]:
-    """Yield a warning for each node with a BMC, in a cluster that the caller has found to use no fencing device."""
-    for node in cluster.nodes:
-        if node.bmc is not None:
-            key = f"clusters.{cluster.name}.nodes.{node.name}.bmc"
-            yield Problem(
-                key, "no fencing level uses this BMC", 'set fencing.levels = ["device", "watchdog"]', "warning"
-            )
-
-
-def _two_nodes(cluster: Cluster) -> Iterator[Problem]:
-    """Report watchdogs on two nodes without a witness: sbd resets a lone node (sbd-cluster.c, CHECK_TWO_NODE)."""
-    if len(cluster.nodes) == 2 and not cluster.witness and cluster.fencing.device and cluster.fencing.watchdog:
-        what = (
-            "with two nodes and no witness, losing one node triggers the watchdog of the other, so the "
-            "surviving node is reset too"
-        )
-        yield Problem(f"clusters.{cluster.name}.fencing.levels", what, 'set ["device"], or add witness = true')
 
 
 def zabbix_can_read_clusters(topology: Topology) -> Iterator[Problem]:

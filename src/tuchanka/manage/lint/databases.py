@@ -60,9 +60,8 @@ def _check_database(instance: Instance, database: Database, key: str) -> Iterato
         if name == CRON:
             yield Problem(f"{key}.extensions", "pg_cron is only in the database postgres", "use the instance's jobs")
         elif name in PRELOADED_EXTENSIONS and name not in instance.extensions:
-            yield Problem(
-                f"{key}.extensions", f"{name} must be preloaded", "add it to the instance's extensions, too"
-            )
+            hint = "add it to the instance's extensions, too"
+            yield Problem(f"{key}.extensions", f"{name} must be preloaded", hint)
 
 
 def _check_own_pool(instance: Instance, database: Database, key: str) -> Iterator[Problem]:

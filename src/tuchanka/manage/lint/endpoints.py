@@ -67,9 +67,8 @@ def _lint_ipv6(cluster: Cluster, instance: Instance) -> Iterator[Problem]:
             yield Problem(key, what, 'set listen_addresses = ["*"]')
         elif instance.vips or instance.proxy:
             what = f"clients in {network} can't use a VIP or a proxy, which have only IPv4"
-            yield Problem(
-                key, what, "let these clients list the nodes, with target_session_attrs=read-write", "warning"
-            )
+            hint = "let these clients list the nodes, with target_session_attrs=read-write"
+            yield Problem(key, what, hint, "warning")
 
 
 def _lint_vips(topology: Topology, cluster: Cluster, instance: Instance) -> Iterator[Problem]:
@@ -137,17 +136,15 @@ def _check_pooler(instance: Instance, proxy: Proxy, key: str) -> Iterator[Proble
             yield Problem(f"{key}.settings.{name}", "is unknown to PgBouncer, or controlled by tuchanka", hint)
         elif not re.fullmatch(SETTABLE[name][0], spell_for_pgbouncer(name, value)):
             yield Problem(f"{key}.settings.{name}", f"{value!r} is not valid", f"use {SETTABLE[name][1]}")
-    total, most = (
-        derive_share(instance, proxy) * len(proxy.machines),
-        read_client_setting(instance, "max_connections"),
-    )
+    total = derive_share(instance, proxy) * len(proxy.machines)
+    most, budget = read_client_setting(instance, "max_connections"), derive_budget(instance, proxy)
     if total >= most:
         what = f"the pools may take {total} connections, and max_connections is {most}"
         yield Problem(f"{key}.connections", what, "lower this key, or raise settings.max_connections")
-    if proxy.pool_size > derive_budget(instance, proxy):
-        what = f"exceeds the {derive_budget(instance, proxy)} connections that each proxy may have"
+    if proxy.pool_size > budget:
+        what = f"exceeds the {budget} connections that each proxy may have"
         yield Problem(f"{key}.pool_size", what, "raise settings.max_connections or proxy.connections", "warning")
-    elif total < most <= derive_budget(instance, proxy) * len(proxy.machines):
+    elif total < most <= budget * len(proxy.machines):
         what = f"lets the proxies together take all {most} connections of max_connections"
         yield Problem(f"{key}.pool_size", what, "raise settings.max_connections, or set proxy.connections", "warning")
     if bool(proxy.certificate_file) != bool(proxy.key_file):

@@ -32,9 +32,8 @@ def line_of(text: str, key: str) -> int:
 
 def _line(problem: Problem, text: str) -> int:
     """Return the line that a problem is about; a syntax error has no key, and names the line itself."""
-    if (not problem.where or _PLACE.fullmatch(problem.where)) and (
-        place := _PLACE.search(problem.where or problem.what)
-    ):
+    has_key = problem.where and not _PLACE.fullmatch(problem.where)
+    if not has_key and (place := _PLACE.search(problem.where or problem.what)):
         return int(place[1] or len(text.rstrip().splitlines()))
     return line_of(text, problem.where)
 
@@ -66,22 +65,11 @@ def _escaped(text: str, more: str = "") -> str:
 
 def as_sarif(problems: Iterable[Problem], file: str, text: str, version: str) -> dict[str, Any]:
     """Return the problems of a file as SARIF 2.1.0, which code scanning and many editors read."""
-    results = [
-        {
-            "ruleId": "topology",
-            "level": problem.severity,
-            "message": {"text": f"{problem.where}: {problem.what}; {problem.hint}"},
-            "locations": [
-                {
-                    "physicalLocation": {
-                        "artifactLocation": {"uri": file},
-                        "region": {"startLine": _line(problem, text)},
-                    }
-                }
-            ],
-        }
-        for problem in problems
-    ]
+    results = []
+    for problem in problems:
+        place = {"artifactLocation": {"uri": file}, "region": {"startLine": _line(problem, text)}}
+        result = {"ruleId": "topology", "level": problem.severity, "message": {"text": str(problem)}}
+        results.append(result | {"locations": [{"physicalLocation": place}]})
     rule = {"id": "topology", "shortDescription": {"text": "A topology that is invalid or unsafe"}}
     driver = {"name": "tuchanka", "version": version, "rules": [rule]}
     return {"$schema": SARIF, "version": "2.1.0", "runs": [{"tool": {"driver": driver}, "results": results}]}

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from tuchanka.base.errors import Problem
+from tuchanka.manage.lint.machines import BUILT_IN
 from tuchanka.node.slots.rules import SLOT_PARAMETERS
 from tuchanka.postgres import log_files
 from tuchanka.postgres.effective import GUARDED, boolean, guarded, weaknesses
@@ -26,7 +27,12 @@ def instances_have_room(topology: Topology) -> Iterator[Problem]:
     for cluster in topology.clusters:
         for instance in cluster.instances:
             key = instance_key(cluster, instance)
-            yield from _check_ephemeral_port(instance, f"{key}.port")
+            if instance.port in GIVEN_OUT:
+                what = (
+                    f"port {instance.port} is in Linux's ephemeral range, so an outgoing connection may occupy it "
+                    "when the server starts"
+                )
+                yield Problem(f"{key}.port", what, f"use a port below {GIVEN_OUT.start}", "warning")
             standbys = max(len(instance.nodes) - 1, 0)
             if not instance.nodes:
                 what = "the instance has no node to hold the VIP"
@@ -39,15 +45,6 @@ def instances_have_room(topology: Topology) -> Iterator[Problem]:
                 what = f"no standby is left to hold {spare.name}: the instance has {counted(standbys, 'standby')}"
                 hint = "remove the VIP, or add a node to the instance"
                 yield Problem(f"{key}.standby_vips[{standbys}]", what, hint)
-
-
-def _check_ephemeral_port(instance: Instance, key: str) -> Iterator[Problem]:
-    if instance.port in GIVEN_OUT:
-        what = (
-            f"port {instance.port} is in Linux's ephemeral range, so an outgoing connection may occupy it when "
-            "the server starts"
-        )
-        yield Problem(key, what, f"use a port below {GIVEN_OUT.start}", "warning")
 
 
 LOCALES = ("lc_monetary", "lc_numeric", "lc_time")
@@ -83,10 +80,8 @@ def _find_slot_conflicts(instance: Instance) -> Iterator[tuple[str, str]]:
     if instance.found:
         yield "tuchanka does not configure the slots of an adopted cluster", "remove the key"
     if instance.postgresql < SYNC_SINCE:
-        yield (
-            f"slot synchronization needs PostgreSQL {SYNC_SINCE}",
-            f"run 'tuchanka upgrade {instance.name} --to {SYNC_SINCE}' first",
-        )
+        hint = f"run 'tuchanka upgrade {instance.name} --to {SYNC_SINCE}' first"
+        yield f"slot synchronization needs PostgreSQL {SYNC_SINCE}", hint
     if instance.failback == "automatic":
         yield "an automatic failback does not wait until the slots are synchronized", 'set failback = "wait"'
     if boolean(instance.settings.get("hot_standby_feedback", "on")) == "off":
@@ -101,48 +96,31 @@ def _weaknesses(key: str, instance: Instance) -> Iterator[Problem]:
     for weakness in weaknesses(instance):
         name = weakness.parameter
         where, what = f"{key}.settings.{name}", f"{weakness.consequence} ({name} = {weakness.value})"
-        remove = (
-            "remove it"
-            if name in GUARDED
-            else "remove the setting, because a role's settings belong in its table under roles"
-        )
+        remove = "remove it"
+        if name not in GUARDED:
+            remove = "remove the setting, because a role's settings belong in its table under roles"
         if not weakness.guarantees:
             if name not in instance.accept:
                 yield Problem(where, what, f'add accept = ["{name}"] if this is intended', "warning")
         elif name in instance.accept:
-            yield Problem(
-                where,
-                f"{what}; accepted, so trials don't check this guarantee",
-                f"{remove}, to restore the guarantee",
-                "warning",
-            )
+            what += "; accepted, so trials don't check this guarantee"
+            yield Problem(where, what, f"{remove}, to restore the guarantee", "warning")
         else:
             yield Problem(where, what, f'{remove}, or add accept = ["{name}"] if this is intended')
 
 
 def _values(topology: Topology, key: str, instance: Instance) -> Iterator[Problem]:
     """Yield a problem for each setting or requirement of the instance with which the server would not start."""
-    known_locales = {
-        "",
-        "C",
-        "POSIX",
-        "C.UTF-8",
-        topology.locale,
-        *(instance.requires.locales if instance.requires else ()),
-    }
+    known_locales = {"", *BUILT_IN, topology.locale, *(instance.requires.locales if instance.requires else ())}
     yield from _check_requirements(key, instance)
     for name, value in instance.settings.items():
         complaint = objection(instance.postgresql, name, value)
         if complaint and name not in parameters(instance.postgresql):
-            complaint = (
-                complaint[0],
-                suggest_table(TopologyInput, (*key.split("."), "settings", name)) or complaint[1],
-            )
+            hint = suggest_table(TopologyInput, (*key.split("."), "settings", name))
+            complaint = complaint[0], hint or complaint[1]
         if name in LOCALES and value not in known_locales:
-            complaint = (
-                f"the machines have no locale {shown(value)}",
-                f"choose from: {', '.join(sorted(known_locales - {''}))}",
-            )
+            hint = f"choose from: {', '.join(sorted(known_locales - {''}))}"
+            complaint = f"the machines have no locale {shown(value)}", hint
         if complaint:
             yield Problem(f"{key}.settings.{name}", f"{complaint[0]}: the server would not start", complaint[1])
     if problem := log_files.find_problem(instance):
@@ -159,9 +137,8 @@ def _check_requirements(key: str, instance: Instance) -> Iterator[Problem]:
     """Report extensions missing from shared_preload_libraries, and unknown locales, under the table ``key``."""
     for name in list_preloaded(instance):
         if name not in split_list(instance.settings.get(PRELOADED, name)):
-            yield Problem(
-                f"{key}.settings.{PRELOADED}", f"lacks the extension {name}", "add it to the list", "warning"
-            )
+            what = f"lacks the extension {name}"
+            yield Problem(f"{key}.settings.{PRELOADED}", what, "add it to the list", "warning")
     if instance.requires is None:
         return
     for name in instance.requires.locales:
@@ -217,12 +194,8 @@ def machines_run_something(topology: Topology) -> Iterator[Problem]:
     """Warn of each machine in ``[services]`` that runs no service."""
     for machine in topology.services:
         if not machine.runs:
-            yield Problem(
-                f"services.{machine.name}.runs",
-                "no service runs on this machine",
-                "add a service, or remove the machine",
-                "warning",
-            )
+            what, hint = "no service runs on this machine", "add a service, or remove the machine"
+            yield Problem(f"services.{machine.name}.runs", what, hint, "warning")
 
 
 def archive_is_of_use(topology: Topology) -> Iterator[Problem]:
@@ -234,19 +207,14 @@ def archive_is_of_use(topology: Topology) -> Iterator[Problem]:
             yield Problem("archive", what, "add [archive] (docs/backup.md#configure-the-archive)", "warning")
         return
     if not any(instance.archive for cluster in topology.clusters for instance in cluster.instances):
-        yield Problem(
-            "archive",
-            "no instance is archived",
-            "remove [archive], or remove archive = false from an instance",
-            "warning",
-        )
+        hint = "remove [archive], or remove archive = false from an instance"
+        yield Problem("archive", "no instance is archived", hint, "warning")
     if archive.keep_s < archive.full_s:
         what = "is shorter than archive.full: a backup would expire before the next full backup"
         yield Problem("archive.keep", what, "increase archive.keep, or decrease archive.full")
     if archive.second is None and not topology.environment.owns_machines:
-        what = (
-            f"all backups are {f'on {archive.host}' if archive.host else 'in one place'}, and would be lost with it"
-        )
+        place = f"on {archive.host}" if archive.host else "in one place"
+        what = f"all backups are {place}, and would be lost with it"
         yield Problem("archive", what, "add a second repository as [archive.second]", "warning")
     if machine := archive.store or archive.host:
         site = topology.machine(machine).site

@@ -50,10 +50,8 @@ def _never(fields: list[str]) -> tuple[str, str] | None:
         for part in text.split(",") if (field, text) != ("day", "$") else ():
             first, last, step = _range(part, field, least, most)
             if first is None or last is None or step == 0:
-                return (
-                    f"{part!r} is not a valid {field}",
-                    f"use {least} to {most}, a step such as */5, or a range such as 1-5",
-                )
+                hint = f"use {least} to {most}, a step such as */5, or a range such as 1-5"
+                return f"{part!r} is not a valid {field}", hint
             if first > last:
                 return f"the range {part!r} ends before it begins", f"use {first}-{most},{least}-{last}"
             times.setdefault(field, set()).update(range(first, last + 1, step))

@@ -18,9 +18,8 @@ def check_networks(topology: Topology) -> Iterator[Problem]:
             what = f"this key is missing, although {name} has a client_address"
             yield Problem(KEY, what, f"set it to the subnet of {address}")
         if not network.replicate_on_client_subnet:
-            yield Problem(
-                "network.replicate_on_client_subnet", f"has no effect without {KEY}", "remove it", "warning"
-            )
+            what = f"has no effect without {KEY}"
+            yield Problem("network.replicate_on_client_subnet", what, "remove it", "warning")
         return
     for subnet in filter(network.client_subnet.overlaps, topology.subnets):
         yield Problem(KEY, f"{network.client_subnet} overlaps {subnet}", "use a separate subnet")

@@ -9,20 +9,27 @@ from tuchanka.base.errors import Problem
 from tuchanka.postgres.known import locales, old_time_zones, time_zones
 from tuchanka.topology.links import collect_second_addresses, find_client_subnet, find_own_subnet, list_client_subnets
 from tuchanka.topology.remarks import instance_key
-from tuchanka.topology.types import Topology
+from tuchanka.topology.types import Cluster, Topology
+
+
+def _list_shared_machines(topology: Topology) -> Iterator[tuple[str, str]]:
+    """Yield the key and the name of each machine that belongs to no cluster."""
+    if topology.witness:
+        yield "witness.name", topology.witness.name
+    yield from ((f"services.{machine.name}", machine.name) for machine in topology.services)
+
+
+def _list_members(cluster: Cluster) -> Iterator[tuple[str, str]]:
+    """Yield the key and the name of each node and replica of a cluster."""
+    for table, members in ("nodes", cluster.nodes), ("replicas", cluster.replicas):
+        yield from ((f"clusters.{cluster.name}.{table}.{member.name}", member.name) for member in members)
 
 
 def _host_names(topology: Topology) -> Iterator[tuple[str, str]]:
     """Yield the key and the name of every machine and VIP: they share /etc/hosts."""
-    if topology.witness:
-        yield "witness.name", topology.witness.name
-    yield from ((f"services.{machine.name}", machine.name) for machine in topology.services)
+    yield from _list_shared_machines(topology)
     for cluster in topology.clusters:
-        for node in cluster.nodes:
-            yield f"clusters.{cluster.name}.nodes.{node.name}", node.name
-        yield from (
-            (f"clusters.{cluster.name}.replicas.{replica.name}", replica.name) for replica in cluster.replicas
-        )
+        yield from _list_members(cluster)
         for instance in cluster.instances:
             key = instance_key(cluster, instance)
             yield f"{key}.primary_vip.name", instance.primary_vip.name
@@ -36,16 +43,10 @@ def _target_names(topology: Topology) -> Iterator[tuple[str, str]]:
     """Yield the topology key and name of every site, machine and cluster; commands take any as their target."""
     for site in topology.sites:
         yield f"sites.{site.name}", site.name
-    if topology.witness:
-        yield "witness.name", topology.witness.name
-    yield from ((f"services.{machine.name}", machine.name) for machine in topology.services)
+    yield from _list_shared_machines(topology)
     for cluster in topology.clusters:
         yield f"clusters.{cluster.name}", cluster.name
-        for node in cluster.nodes:
-            yield f"clusters.{cluster.name}.nodes.{node.name}", node.name
-        yield from (
-            (f"clusters.{cluster.name}.replicas.{replica.name}", replica.name) for replica in cluster.replicas
-        )
+        yield from _list_members(cluster)
 
 
 def _instance_names(topology: Topology) -> Iterator[tuple[str, str]]:
