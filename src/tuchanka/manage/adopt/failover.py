@@ -4,6 +4,7 @@ import json
 import re
 from collections.abc import Iterable, Sequence
 from datetime import datetime
+from itertools import chain
 from pathlib import Path
 
 from tuchanka.base.errors import CommandFailed, DeploymentError, TuchankaError
@@ -86,12 +87,10 @@ async def _read_log_file(node: Node, file: str, since: float, rules: Iterable[Ev
         if not (stamp := re.search(r"(\d{4}-\d\d-\d\d)[ T](\d\d:\d\d:\d\d(?:[.,]\d+)?)", line)):
             what = f"the times in {file} have an unknown format"
             raise DeploymentError(what, where=node.name, hint="look for 'promoted self to leader' in that file")
-        entries.append(
-            Entry(
-                datetime.fromisoformat(f"{stamp[1]}T{stamp[2]}{zone}").timestamp(), node.name, Path(file).stem, line
-            )
-        )
-    return [entry for entry in entries if entry.t >= since]
+        time = datetime.fromisoformat(f"{stamp[1]}T{stamp[2]}{zone}").timestamp()
+        if time >= since:
+            entries.append(Entry(time, node.name, Path(file).stem, line))
+    return entries
 
 
 def read_entry(node: str, line: str) -> Entry:
@@ -114,19 +113,13 @@ async def read_failovers(
     journals, failed = await apart(*(_read_steps(node, since, every) for node in deployment.nodes(cluster)))
     if not journals:
         raise failed[0]
-    entries = [entry for journal in journals for entry in journal]
     failovers = {}
     for instance in cluster.instances:
         file, instance_rules = instance.found and instance.found.log, rules[instance.name]
-        logs, missing = await apart(
-            *(
-                _read_log_file(deployment.machine(node), file, since, instance_rules)
-                for node in instance.nodes
-                if file
-            )
+        reads = (
+            _read_log_file(deployment.machine(node), file, since, instance_rules) for node in instance.nodes if file
         )
+        logs, missing = await apart(*reads)
         failed += missing
-        failovers[instance.name] = last_failover(
-            [*entries, *(entry for log in logs for entry in log)], instance_rules
-        )
+        failovers[instance.name] = last_failover(chain(*journals, *logs), instance_rules)
     return failovers, failed

@@ -151,15 +151,8 @@ async def install(
     await install_packages(topology, machine, note)
     await carry_hosting_packages(deployment, machine)
     if topology.is_node(name):
-        await machine.run(
-            [
-                "sh",
-                "-ec",
-                NOT_ON_BOOT,
-                "systemctl",
-                *system_of(topology).packages.stacks[topology.cluster_of(name).stack].not_on_boot,
-            ]
-        )
+        stack_packages = system_of(topology).packages.stacks[topology.cluster_of(name).stack]
+        await machine.run(["sh", "-ec", NOT_ON_BOOT, "systemctl", *stack_packages.not_on_boot])
     files = {**machine_files(topology, name), **(instead or {})}
     await machine.run(["sh", "-ec", KEEP_REPLACED, "keep", *files])
     if files.keys() & render_package().keys():
@@ -214,11 +207,8 @@ def all_secrets(deployment: Deployment, name: str) -> dict[str, File]:
 
 def finish(topology: Topology, name: str) -> str:
     """Return the shell script that ends a machine's installation: time zone, directories, units on boot. Pure."""
-    lines = (
-        [f"ln -sf /usr/share/zoneinfo/{topology.timezone} /etc/localtime"]
-        if topology.environment.owns_machines
-        else [NOTE_DRIVER]
-    )
+    set_time_zone = f"ln -sf /usr/share/zoneinfo/{topology.timezone} /etc/localtime"
+    lines = [set_time_zone if topology.environment.owns_machines else NOTE_DRIVER]
     units = [*registry.units(topology, name)]
     instances = (
         topology.find_replica(name)[0].instances if topology.is_replica(name) else instances_on(topology, name)
@@ -283,11 +273,8 @@ def device_passwords(deployment: Deployment, cluster: Cluster) -> dict[str, str]
     devices = cluster.fencing.devices
     virtual = {device.node: deployment.machine(device.node) for device in devices if device.bmc}
     of_bmcs = {node: machine.bmc_password() for node, machine in virtual.items() if isinstance(machine, Bmc)}
-    return of_bmcs | {
-        fence_device.node: password_in(Path(fence_device.password_file))
-        for fence_device in devices
-        if fence_device.password_file
-    }
+    given = {device.node: password_in(Path(device.password_file)) for device in devices if device.password_file}
+    return of_bmcs | given
 
 
 # --- Everything that is rendered of a topology, in one tree
@@ -301,8 +288,6 @@ def tree(topology: Topology) -> dict[str, str]:
         for path, file in machine_files(topology, machine.name).items()
     }
     for cluster in topology.clusters:
-        files |= {
-            f"pcs/{cluster.name}/{name}": text
-            for name, text in stack_of(cluster).render_scripts(topology, cluster).items()
-        }
+        scripts = stack_of(cluster).render_scripts(topology, cluster)
+        files |= {f"pcs/{cluster.name}/{name}": text for name, text in scripts.items()}
     return files

@@ -30,11 +30,8 @@ def find_hosting_needs(topology: Topology, machine: str) -> tuple[str, ...]:
         packages += (with_version(topology, name) for name in names)
     if ProxyService().certified(topology, machine):
         # A node has psql, and that package may bring another major version.
-        purposes = [
-            purpose
-            for purpose in ProxyService().machine_packages()
-            if purpose != "psql" or not topology.is_node(machine)
-        ]
+        present = {"psql"} if topology.is_node(machine) else set()
+        purposes = [purpose for purpose in ProxyService().machine_packages() if purpose not in present]
         names = system_of(topology).packages.for_services(purposes)
         packages += (*(name.format(topology.versions[-1]) for name in names), "nftables")
         packages += ["pgbouncer>=1.21"] if any(map(is_pooled, proxied)) else []

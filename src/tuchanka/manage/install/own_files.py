@@ -25,6 +25,7 @@ from tuchanka.manage.install.ownership import resolve_links
 from tuchanka.services.monitor import list_secret_files
 from tuchanka.topology.explain import dotted
 from tuchanka.topology.instance import Instance
+from tuchanka.topology.remarks import instance_key
 from tuchanka.topology.types import Topology
 from tuchanka.topology.variables import is_variable, list_variables
 
@@ -39,6 +40,7 @@ NAMES = ((re.compile(r"secret", re.IGNORECASE), 1), (re.compile(r"access.?key|ke
 """What the name of a key has in it → which of the two it is."""
 URL = re.compile(r"https?://([^/?#@\[\] ]+@)?([\w.-]+|\[[0-9A-Fa-f:]+\])(:\d{1,5})?([/?]\S*)?")
 _BORROWED: dict[Path, bytes] = {}
+type Reader = Callable[[Path], object]
 
 
 def lend(file: Path, content: bytes) -> None:
@@ -162,11 +164,7 @@ def keys_in(file: Path) -> tuple[str, str]:
     lines = [line.strip() for line in as_text(_read(file, hint), file).splitlines() if line.strip()]
     named = [*_named(lines)]
     if named and sorted(which for which, _ in named) != [0, 1]:
-        what = (
-            "contains more than one access key or secret key"
-            if len(named) > 1
-            else "contains only one of the two keys"
-        )
+        what = "contains more than one access key or secret key" if named[1:] else "contains only one of the two keys"
         raise InputError(what, where=str(file), hint=hint, code="invalid-access-key")
     keys = [key for _, key in sorted(named)] or lines
     if len(keys) != 2 or not all(key.isprintable() and key and " " not in key for key in keys):
@@ -220,9 +218,8 @@ def read_private_key(file: Path) -> str:
     hint = "specify a PEM file with the certificate's key, without a passphrase"
     keys = [block[0] for block in PEM.finditer(as_text(_read(file, hint), file)) if "PRIVATE KEY" in block[1]]
     if len(keys) != 1 or "ENCRYPTED" in keys[0]:
-        raise InputError(
-            "does not contain an unencrypted key", where=str(file), hint=hint, code="invalid-certificate"
-        )
+        what = "does not contain an unencrypted key"
+        raise InputError(what, where=str(file), hint=hint, code="invalid-certificate")
     return f"{keys[0]}\n"
 
 
@@ -237,25 +234,12 @@ def check_key_pair(certificate: Path, key: Path) -> None:
         try:
             ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(chain.name, f"/dev/fd/{reading}")
         except OSError as error:  # with a pipe, OpenSSL's reason is lost
-            what, hint = (
-                f"does not fit {certificate}, or one of them is too weak",
-                "specify the first certificate's key",
-            )
+            what = f"does not fit {certificate}, or one of them is too weak"
+            hint = "specify the first certificate's key"
             raise InputError(what, where=str(key), hint=hint, code="invalid-certificate") from error
 
 
 PROXY_READERS = {"certificate_file": certificates_in, "key_file": read_private_key, "ca_file": certificates_in}
-
-
-def _list_proxy_files(topology: Topology) -> Iterator[tuple[str, str, Callable[[Path], object]]]:
-    for cluster in topology.clusters:
-        for instance in cluster.instances:
-            paths = instance.proxy.tls_files if instance.proxy else {}
-            readers: dict[str, Callable[[Path], object]] = {**PROXY_READERS}
-            if "certificate_file" in paths:
-                readers["key_file"] = partial(check_key_pair, Path(paths["certificate_file"]))
-            for key, path in paths.items():
-                yield f"clusters.{cluster.name}.instances.{instance.name}.proxy.{key}", path, readers[key]
 
 
 def list_role_files(instance: Instance) -> dict[str, str]:
@@ -263,45 +247,46 @@ def list_role_files(instance: Instance) -> dict[str, str]:
     return {role.name: role.password_file for role in instance.roles if is_readable(role.password_file)}
 
 
-def named_files(topology: Topology) -> Iterator[tuple[str, str, Callable[[Path], object]]]:
+def named_files(topology: Topology) -> Iterator[tuple[str, str, Reader]]:
     """Yield every file that the topology names: its key, its path, and what reads it."""
+    files = (*_list_cluster_files(topology), *_list_service_files(topology))
+    yield from ((key, path, read) for key, path, read in files if path is not None)
+
+
+def _list_cluster_files(topology: Topology) -> Iterator[tuple[str, str | None, Reader]]:
+    for cluster in topology.clusters:
+        for device in cluster.fencing.devices:
+            key = f"clusters.{cluster.name}.fencing.devices.{device.node}.password_file"
+            yield key, device.password_file, password_in
+    tables = [(instance_key(cluster, each), each) for cluster in topology.clusters for each in cluster.instances]
+    for table, instance in tables:
+        for path in instance.requires.files.values() if instance.requires else ():
+            yield f"{table}.requires.files", path, read_required_file
+    for table, instance in tables:
+        for role in instance.roles:
+            if is_variable(role.password_file) or is_readable(role.password_file):
+                yield f"{table}.{dotted(('roles', role.name))}.password_file", role.password_file, password_in
+    for table, instance in tables:
+        paths = instance.proxy.tls_files if instance.proxy else {}
+        readers: dict[str, Reader] = {**PROXY_READERS}
+        if "certificate_file" in paths:
+            readers["key_file"] = partial(check_key_pair, Path(paths["certificate_file"]))
+        yield from ((f"{table}.proxy.{key}", path, readers[key]) for key, path in paths.items())
+
+
+def _list_service_files(topology: Topology) -> Iterator[tuple[str, str | None, Reader]]:
     accounts, archive = topology.accounts, topology.archive
-    files: list[tuple[str, str | None, Callable[[Path], object]]] = [
-        (f"clusters.{cluster.name}.fencing.devices.{device.node}.password_file", device.password_file, password_in)
-        for cluster in topology.clusters
-        for device in cluster.fencing.devices
-    ]
-    files += (
-        (f"clusters.{cluster.name}.instances.{instance.name}.requires.files", path, read_required_file)
-        for cluster in topology.clusters
-        for instance in cluster.instances
-        if instance.requires
-        for path in instance.requires.files.values()
-    )
-    files += (
-        (
-            dotted(("clusters", cluster.name, "instances", instance.name, "roles", role.name, "password_file")),
-            role.password_file,
-            password_in,
-        )
-        for cluster in topology.clusters
-        for instance in cluster.instances
-        for role in instance.roles
-        if is_variable(role.password_file) or is_readable(role.password_file)
-    )
-    files += _list_proxy_files(topology)
     if accounts.directory:
-        files.append(("accounts.directory.password_file", accounts.directory.password_file, password_in))
-        files.append(("accounts.directory.ca_file", accounts.directory.ca_file, certificates_in))
+        yield "accounts.directory.password_file", accounts.directory.password_file, password_in
+        yield "accounts.directory.ca_file", accounts.directory.ca_file, certificates_in
     if accounts.realm:
-        files.append(("accounts.kerberos.keytab_file", accounts.realm.keytab_file, keytab_in))
+        yield "accounts.kerberos.keytab_file", accounts.realm.keytab_file, keytab_in
     for table, place in (("archive", archive), ("archive.second", archive.second if archive else None)):
         if place:
-            files.append((f"{table}.key_file", place.key_file, keys_in))
-            files.append((f"{table}.passphrase_file", place.passphrase_file, password_in))
-            files.append((f"{table}.ca_file", place.ca_file, certificates_in))
-    files += ((key, path, partial(read_receiver_secret, key)) for key, path, _ in list_secret_files(topology))
-    yield from ((key, path, read) for key, path, read in files if path is not None)
+            yield f"{table}.key_file", place.key_file, keys_in
+            yield f"{table}.passphrase_file", place.passphrase_file, password_in
+            yield f"{table}.ca_file", place.ca_file, certificates_in
+    yield from ((key, path, partial(read_receiver_secret, key)) for key, path, _ in list_secret_files(topology))
 
 
 def missing_files(topology: Topology) -> set[str]:

@@ -137,11 +137,9 @@ def made_later(lab: Lab, name: str) -> tuple[Cluster, ...]:
         return ()
     made = [cluster for cluster in lab.topology.clusters if any(lab.made(node.name) for node in cluster.nodes)]
     has_snapshot = {created.name: [name in node.snapshots() for node in lab.nodes(created)] for created in made}
-    return (
-        tuple(created for created in made if not any(has_snapshot[created.name]))
-        if any(map(all, has_snapshot.values()))
-        else ()
-    )
+    if not any(map(all, has_snapshot.values())):
+        return ()
+    return tuple(created for created in made if not any(has_snapshot[created.name]))
 
 
 def rollback_targets(lab: Lab, name: str) -> dict[str, str]:
@@ -165,11 +163,8 @@ def rollback_targets(lab: Lab, name: str) -> dict[str, str]:
     if len(targets) < len(made) or name not in targets.values():
         anywhere = {snapshot_name for machine in made for snapshot_name in machine.snapshots()}
         everywhere = set.intersection(*(set(machine.snapshots()) for machine in made)) if made else set()
-        raise UnknownName(
-            "snapshot",
-            name,
-            [snapshot_name for snapshot_name in STAGES if snapshot_name in anywhere] + sorted(everywhere - {*STAGES}),
-        )
+        stages = [stage for stage in STAGES if stage in anywhere]
+        raise UnknownName("snapshot", name, stages + sorted(everywhere - {*STAGES}))
     return targets
 
 
@@ -247,12 +242,8 @@ def target(machine: Machine, name: str) -> str | None:
 
     If ``name`` is a build stage (create, install, setup) that the machine lacks, that is its latest earlier stage.
     """
-    if name in machine.snapshots():
-        return name
-    if name in STAGES:
-        earlier = [stage for stage in STAGES[: STAGES.index(name)] if stage in machine.snapshots()]
-        return earlier[-1] if earlier else None
-    return None
+    candidates = STAGES[: STAGES.index(name) + 1] if name in STAGES else [name]
+    return next((snapshot for snapshot in reversed(candidates) if snapshot in machine.snapshots()), None)
 
 
 # --- Snapshots of a whole lab that runs: its machines are paused, kept with their memory, and go on, all together

@@ -74,9 +74,8 @@ def went_back(deployment: Deployment, machine: str) -> None:
 
 def mark_all(deployment: Deployment, what: Renewable) -> None:
     """Record that every existing machine lacks the new passwords, certificates or CAs."""
-    _add_debtors(
-        deployment, what, [*filter(deployment.made, (machine.name for machine in deployment.topology.machines))]
-    )
+    names = [machine.name for machine in deployment.topology.machines if deployment.made(machine.name)]
+    _add_debtors(deployment, what, names)
 
 
 def renew(deployment: Deployment, what: Renewable) -> None:
@@ -117,9 +116,8 @@ async def catch_up(
     if len(primaries) < len(cluster.instances):
         what = "gave no answer about its primary" if state.is_undetermined else "has no primary"
         return [DeploymentError(what, where=cluster.name)]
-    await together(
-        *(make_ready(deployment.machine(name)) for name in {*nodes, *certified, *trusting} if name in wake)
-    )
+    asleep = {*nodes, *certified, *trusting}.intersection(wake)
+    await together(*(make_ready(deployment.machine(name)) for name in asleep))
     _, failed = await apart(*(_certify(deployment, name, progress) for name in certified))
     if trusting:
         failed += (await apart(_trust(deployment, cluster, trusting, progress)))[1]
@@ -172,10 +170,9 @@ async def _certify(deployment: Deployment, name: str, progress: Progress) -> Non
     topology = deployment.topology
     if name in registry.certified(topology):
         with progress.step("certify", name):
-            await _replace(
-                deployment.machine(name), certificate_files(deployment.folder, topology, topology.machine(name))
-            )
-            await deployment.machine(name).run(["sh", "-ec", registry.recertify(topology, name)], timeout=RELOAD_S)
+            machine = deployment.machine(name)
+            await _replace(machine, certificate_files(deployment.folder, topology, topology.machine(name)))
+            await machine.run(["sh", "-ec", registry.recertify(topology, name)], timeout=RELOAD_S)
     _locate_debtors(Renewable.CERTIFICATES).discard(deployment.path, name)
 
 

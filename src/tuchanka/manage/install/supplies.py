@@ -102,11 +102,8 @@ async def _lacks_paf(topology: Topology, machine: Node) -> bool:
 async def _find_uninstalled(topology: Topology, machine: Node, packages: Collection[str]) -> tuple[str, ...]:
     if not packages:
         return ()
-    return (
-        *(
-            await machine.run(["sh", "-c", system_of(topology).commands.find_uninstalled, "find", *packages])
-        ).stdout.split(),
-    )
+    command = system_of(topology).commands.find_uninstalled
+    return tuple((await machine.run(["sh", "-c", command, "find", *packages])).stdout.split())
 
 
 async def _has_file(machine: Node, path: str, local: Path) -> bool:
@@ -228,21 +225,12 @@ async def check_joining_node(deployment: Deployment, instance: Instance, node: s
     """
     topology, machine = deployment.topology, deployment.machine(node)
     source, inventory = await _find_source(deployment, instance, others)
-    coming = {
-        *list_required(topology, node).files,
-        *(dependency.path for dependency in _list_inherited_certificates(instance)),
-    }
+    coming = {*list_required(topology, node).files, *(file.path for file in _list_inherited_certificates(instance))}
     wanted = [dependency for dependency in _list_wanted(instance, inventory) if dependency.path not in coming]
     if lacking := await find_lacking(machine, instance, wanted, user=None):
         packages = await find_packages(system_of(deployment.topology), deployment.machine(source), lacking)
-        refuse_lacking(
-            node,
-            (
-                dependency
-                for dependency in lacking
-                if dependency.kind not in SUPPLIED and not packages.get(dependency.path)
-            ),
-        )
+        unpackaged = (dependency for dependency in lacking if not packages.get(dependency.path))
+        refuse_lacking(node, (dependency for dependency in unpackaged if dependency.kind not in SUPPLIED))
         if topology.environment.has_mirror:
             await system_of(topology).installer.find_missing(machine, sorted({*packages.values()} - {""}))
 
@@ -282,11 +270,8 @@ async def _supply_from(
     lacking, certificates = await find_lacking(machine, instance, wanted), _list_inherited_certificates(instance)
     if lacking and name:
         source = deployment.machine(name)
-        await _add_packages(
-            deployment,
-            machine,
-            sorted({*(await find_packages(system_of(deployment.topology), source, lacking)).values()} - {""}),
-        )
+        packages = await find_packages(system_of(deployment.topology), source, lacking)
+        await _add_packages(deployment, machine, sorted({*packages.values()} - {""}))
         for dependency in await find_lacking(machine, instance, lacking):
             if dependency.kind == "locale":
                 await _generate_locales(deployment, machine, [dependency.name])

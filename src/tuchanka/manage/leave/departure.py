@@ -137,10 +137,9 @@ async def _find_reason_to_skip(servers: Servers, name: str) -> str:
     own_authority = read_all_authorities(servers.folder, topology)
     if is_used_by_others(facts, read_version(servers.folder).deployment, own_authority):
         return SHARED
+    own_clusters = {cluster.name for cluster in topology.clusters}
     for cluster in topology.clusters if is_witness else ():
-        if await handover_of(cluster).list_witnessed(machine) - {
-            our_cluster.name for our_cluster in topology.clusters
-        }:
+        if await handover_of(cluster).list_witnessed(machine) - own_clusters:
             return SHARED
     return "" if facts["record"] or is_witness else CLEAN
 

@@ -95,7 +95,7 @@ async def make_plain_server(topology: Topology, machine: Node, instance: Instanc
         raise DeploymentError(what, where=machine.name, hint="promote it first", code="no-primary")
     has_files = not (await machine.run(["test", "-e", f"{paths.config}/pg_hba.conf"], check=False)).status
     if has_files and not await runs_plain_server(topology, machine, instance):
-        await _stage_config(topology, machine, instance, server)
+        await _stage_config(machine, instance, server)
         if await pg_ctl.port(machine, paths) == instance.port:
             await checkpoint(machine, paths, instance.port)
     await _restart(topology, machine, instance, server)
@@ -117,7 +117,7 @@ async def _read_settings(machine: Executor, path: str) -> dict[str, str]:
     return settings
 
 
-async def _stage_config(topology: Topology, machine: Node, instance: Instance, server: PlainServer) -> None:
+async def _stage_config(machine: Node, instance: Instance, server: PlainServer) -> None:
     """Write the server's files under names that the system ignores; postgresql.conf comes last."""
     assert isinstance(machine, Executor)  # noqa: S101 - every machine is
     paths = instance.paths
@@ -153,9 +153,7 @@ async def _restart(topology: Topology, machine: Node, instance: Instance, server
     The script activates the configuration that ``_stage_config`` has written, and finishes even if this command dies.
     """
     paths, cluster = instance.paths, topology.cluster_with_instance(instance.name)
-    names = [
-        member.name for member in topology.machines if member != topology.witness and member not in topology.services
-    ]
+    names = [member.name for member in topology.machines if member not in (topology.witness, *topology.services)]
     slots = {*map(handover_of(cluster).name_slot, names), *map(name_stream_slot, names), *map(name_replica, names)}
     script = with_variables(
         f"add_service() {{\n{system_of(topology).commands.add_service}}}\n{SCRIPT}",

@@ -78,9 +78,7 @@ def describe_installation(topology: Topology, machine: str) -> Installation:
     of_system = system_files(topology, topology.machine(machine))
     installed = [path for path in list_installed_files(topology, machine) if path not in of_system]
     state = [owned.path for owned in list_paths(topology, machine) if owned.kind == "state" and not owned.key]
-    own_units = (
-        unit_match[1].replace("@.", "@*.") for unit_match in map(UNIT_FILE.fullmatch, installed) if unit_match
-    )
+    own_units = (match[1].replace("@.", "@*.") for match in map(UNIT_FILE.fullmatch, installed) if match)
     configs = [instance.paths.config for instance in list_copies(topology, machine)]
     parents = {parent for parent in map(parent_of, installed) if "/tuchanka" in parent}
     parents.update(list_drop_in_directories(installed))
