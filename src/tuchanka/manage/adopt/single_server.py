@@ -9,6 +9,7 @@ from tuchanka.base.errors import DeploymentError
 from tuchanka.machines import servers
 from tuchanka.machines.systems import SYSTEMS
 from tuchanka.machines.systems.releases import read_release
+from tuchanka.manage.apply.planning.model import refuse_first
 from tuchanka.manage.apply.planning.systems import check_prerequisites
 from tuchanka.postgres.single_server import SingleServer, find_ports, read_single_server
 from tuchanka.services.templating import fill
@@ -31,8 +32,7 @@ async def describe_single_server(host: str, config: str | None) -> str | None:
         return None
     port = USUAL_PORT if USUAL_PORT in ports else ports[0]
     release = await read_release(machine)
-    for obstacle in check_prerequisites(machine.name, release):
-        raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint, code="obstacle")
+    refuse_first(*check_prerequisites(machine.name, release))
     server = await read_single_server(SYSTEMS[release.family or "debian"], machine, port)
     script = f"{SECTIONS['addresses']} $({DEFAULT_ROUTE}); {SECTIONS['addresses']}"
     found = re.search(r"\binet ([\d./]+)", (await machine.run(["sh", "-c", script], check=False)).stdout)

@@ -9,12 +9,11 @@ from dataclasses import replace
 
 from tuchanka.base.errors import Problem
 from tuchanka.base.quoting import literal
-from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.manage.apply.planning.model import Plan, is_taken
 from tuchanka.manage.apply.planning.server import AT_LEAST
-from tuchanka.manage.apply.planning.wanted import parse_settings
+from tuchanka.manage.apply.planning.wanted import merge_settings
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.slots.rules import name_replica
 from tuchanka.postgres.known import amount
@@ -37,10 +36,7 @@ union all select 'the replica of the slot ' || slot_name from pg_replication_slo
 
 def derive_settings(topology: Topology, instance: Instance, node: str) -> dict[str, str]:
     """Return the parameters that the files and the stack give the instance on a node. Pure."""
-    rendered = parse_settings(machine_files(topology, node), instance)
-    cluster = topology.cluster_of(node)
-    added = configuration_of(cluster).server_settings(cluster, replace(instance, settings=rendered))
-    return rendered | {name: value for name, value in added.items() if value is not None}
+    return merge_settings(topology.cluster_of(node), instance, machine_files(topology, node))
 
 
 def derive_limits(topology: Topology, instance: Instance, node: str) -> dict[str, int]:
@@ -57,14 +53,11 @@ async def find_replicas(
     ``joining`` maps each node whose replica becomes a standby to that replica's application name; these are left out.
     An inactive slot from before the takeover that retains WAL counts as a disconnected replica.
     """
+    topology = deployment.topology
     query = REPLICAS.format(
         role=literal(instance.paths.replicator),
-        nodes=_format_array(
-            (*instance.nodes, *(name_replica(replica.name) for replica in deployment.topology.replicas))
-        ),
-        joining=_format_array(
-            f"{name}@{deployment.topology.machine(node).address}" for node, name in (joining or {}).items()
-        ),
+        nodes=_format_array((*instance.nodes, *(name_replica(replica.name) for replica in topology.replicas))),
+        joining=_format_array(f"{name}@{topology.machine(node).address}" for node, name in (joining or {}).items()),
         slots=_format_array(instance.inherited.slots if instance.inherited else ()),
     )
     names = []

@@ -14,7 +14,7 @@ from tuchanka.machines.servers import server
 from tuchanka.machines.systems.releases import Release, read_release
 from tuchanka.manage.apply.planning import systems
 from tuchanka.manage.apply.planning.bare import LOOK_S, inspect_bare_server
-from tuchanka.manage.apply.planning.model import Plan
+from tuchanka.manage.apply.planning.model import Plan, refuse_first
 from tuchanka.postgres.single_server import find_ports
 from tuchanka.topology.types import Topology
 
@@ -61,8 +61,7 @@ async def _read_server(host: str, config: str | None) -> ServerFacts:
     """
     machine = server(host, host, config)
     release = await read_release(machine)
-    for obstacle in systems.check_prerequisites(host, release):
-        raise DeploymentError(obstacle.what, where=host, hint=obstacle.hint, code="obstacle")
+    refuse_first(*systems.check_prerequisites(host, release))
     shown = read_sections((await machine.run(["sh", "-c", side_by_side(SECTIONS)], timeout=LOOK_S)).stdout)
     if shown.keys() != SECTIONS.keys():
         raise DeploymentError("cannot be inspected", where=host, hint="check the free space in the server's /tmp")

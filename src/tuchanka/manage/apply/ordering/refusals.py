@@ -10,7 +10,7 @@ from tuchanka.cluster.deployment.revision import refuse_newer
 from tuchanka.manage.apply.ordering.change import TopologyChange
 from tuchanka.manage.apply.planning import archive_removal, host_moves, proxies
 from tuchanka.manage.apply.planning.membership import map_instances
-from tuchanka.manage.apply.planning.model import TAKE_OVER, Difference, Plan
+from tuchanka.manage.apply.planning.model import TAKE_OVER, Difference, Plan, refuse_first
 from tuchanka.manage.apply.planning.replacement import Replacement
 from tuchanka.manage.apply.planning.scope import collect_standby_vips, find_refused_keys
 from tuchanka.manage.apply.planning.server import AT_LEAST
@@ -80,8 +80,7 @@ def _list_removed_endpoints(applied: Topology, desired: Topology, new_clusters: 
 
 def refuse_obstacles(plan: Plan, *, take_over: bool) -> None:
     """Raise the plan's first obstacle; without ``take_over``, also refuse a possibly live deployment's machine."""
-    for obstacle in plan.obstacles:
-        raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint, code="obstacle")
+    refuse_first(*plan.obstacles)
     for owner in plan.former_owners:
         if owner.doubt and not take_over:
             what = f"belongs to another deployment, which may only be down: {owner.doubt}"

@@ -6,7 +6,7 @@ from itertools import product
 from pathlib import Path
 
 from tuchanka.base.directories import OWNER
-from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError, Problem
+from tuchanka.base.errors import DeadlineExceeded, MachineError, Problem
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.blueprint import with_topology
@@ -15,6 +15,7 @@ from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.machines.systems import system_of
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.planning.host_moves import BackupsLost, is_archive_moved, locate_repository
+from tuchanka.manage.apply.planning.model import refuse_first
 from tuchanka.node.archive.contents import probe_command
 from tuchanka.node.archive.paths import MARKER
 from tuchanka.node.postgres import storage
@@ -133,22 +134,16 @@ async def _run_script(machine: Runner, archive: Archive, verb: str, name: str = 
     return await _find_problem(machine, argv, user=None if verb == "mounted" else OWNER, stdin=SCRIPT)
 
 
-def _refuse(obstacle: Problem | None) -> None:
-    """Raise the obstacle as a ``DeploymentError``, if there is one."""
-    if obstacle:
-        raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint, code="obstacle")
-
-
 async def prove_shared(nodes: Sequence[Runner], archive: Archive) -> None:
     """Raise ``DeploymentError`` unless postgres can write to the same archive directory from all these nodes."""
     first, name = nodes[0], f"{MARKER}-test-{secrets.token_hex(8)}"
     try:
-        _refuse(await _run_script(first, archive, "offer", name))
+        refuse_first(await _run_script(first, archive, "offer", name))
         for node in nodes[1:]:
-            _refuse(await _run_script(node, archive, "answer", name))
+            refuse_first(await _run_script(node, archive, "answer", name))
     finally:
         left = await _run_script(first, archive, "remove", name)
-    _refuse(left)
+    refuse_first(left)
 
 
 async def open_directory(nodes: Sequence[Runner], archive: Archive) -> None:
@@ -158,7 +153,7 @@ async def open_directory(nodes: Sequence[Runner], archive: Archive) -> None:
         DeploymentError: the directory is not mounted or not shared, or postgres can't use it.
     """
     for node in nodes:
-        _refuse(await _run_script(node, archive, "mounted"))
+        refuse_first(await _run_script(node, archive, "mounted"))
     await storage.run_as_root(nodes[0], "give", (archive.path,))
     await prove_shared(nodes, archive)
     await nodes[0].run(mark_command(archive), timeout=ANSWER_S)
@@ -181,9 +176,8 @@ def find_version_conflicts(versions: Mapping[str, str], host: str) -> Iterator[P
     for name, version in versions.items():
         if version != versions[host]:
             what = f"has or would get pgBackRest {version}, and the repository host {host} {versions[host]}"
-            yield Problem(
-                name, what, "install the same version on both machines, because pgBackRest refuses any other version"
-            )
+            hint = "install the same version on both machines, because pgBackRest refuses any other version"
+            yield Problem(name, what, hint)
 
 
 async def refuse_other_versions(deployment: Deployment, machines: Collection[str]) -> None:
@@ -196,4 +190,4 @@ async def refuse_other_versions(deployment: Deployment, machines: Collection[str
         command = ["sh", "-c", system_of(topology).commands.find_version, "version", "pgbackrest"]
         answers = await together(*(deployment.machine(name).run(command) for name in asked))
         versions = {name: done.stdout.strip() for name, done in zip(asked, answers, strict=True)}
-        _refuse(next(find_version_conflicts(versions, host), None))
+        refuse_first(*find_version_conflicts(versions, host))

@@ -8,13 +8,13 @@ sign of life forbids the takeover.
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path, PurePosixPath
 
-from tuchanka.base.errors import DeploymentError, Problem
+from tuchanka.base.errors import Problem
 from tuchanka.base.quoting import with_variables
 from tuchanka.cluster.contract.configuration import list_former_voters
 from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.shared_state import HOME as STATE_HOME
-from tuchanka.manage.apply.planning.model import FormerOwner
+from tuchanka.manage.apply.planning.model import FormerOwner, refuse_first
 from tuchanka.manage.install.inventory import SETTINGS
 from tuchanka.node.archive.paths import REPOSITORY_CONF
 from tuchanka.node.replica import files as replica_files
@@ -141,7 +141,7 @@ async def release_machine(deployment: Deployment, planned: FormerOwner) -> None:
     if isinstance(verdict, FormerOwner) and verdict.doubt != planned.doubt:
         verdict = Problem(machine.name, "has changed since the plan was made", "repeat the command")
     if isinstance(verdict, Problem):
-        raise DeploymentError(verdict.what, where=verdict.where, hint=verdict.hint, code="obstacle")
-    if verdict:
+        refuse_first(verdict)
+    elif verdict:
         script = f"{render_script(topology, 'release')}{ACTIVATE_ROUTES}\n"
         await machine.run(["sh", "-ec", script, "release"], timeout=RELEASE_S)

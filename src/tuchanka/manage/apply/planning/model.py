@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Literal, get_args
 
-from tuchanka.base.errors import Problem
+from tuchanka.base.errors import DeploymentError, Problem
 from tuchanka.cluster.contract.configuration import Consequence
 from tuchanka.cluster.deployment.revision import Stamp
 from tuchanka.migrations.changed_defaults import NewDefault
@@ -187,6 +187,12 @@ class Plan:
 def as_warnings(problems: Iterable[Problem]) -> tuple[Problem, ...]:
     """Return the problems with the severity of a warning."""
     return tuple(replace(problem, severity="warning") for problem in problems)
+
+
+def refuse_first(*obstacles: Problem | None) -> None:
+    """Raise the first obstacle as a ``DeploymentError``, if there is any."""
+    for obstacle in filter(None, obstacles):
+        raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint, code="obstacle")
 
 
 def is_taken(difference: Difference, *, take_over: bool) -> bool:

@@ -5,7 +5,6 @@ from dataclasses import replace
 from functools import partial
 
 from tuchanka.base.errors import DeadlineExceeded, MachineError, Problem
-from tuchanka.base.files import File
 from tuchanka.base.waiting import both, together
 from tuchanka.cluster.contract.blueprint import with_topology
 from tuchanka.cluster.contract.configuration import configuration_of
@@ -32,7 +31,7 @@ from tuchanka.manage.apply.planning.model import Difference, FormerOwner, Origin
 from tuchanka.manage.apply.planning.observe import Observed, observe_machine
 from tuchanka.manage.apply.planning.outdated import find_reverts
 from tuchanka.manage.apply.planning.replacement import find_replacement
-from tuchanka.manage.apply.planning.wanted import Wanted, parse_settings, render_wanted, settings_file
+from tuchanka.manage.apply.planning.wanted import Wanted, merge_settings, render_wanted, settings_file
 from tuchanka.manage.install.machines import all_secrets, given_secrets, read_proxy_files
 from tuchanka.manage.install.needs import instances_on
 from tuchanka.manage.install.ownership import check_paths
@@ -355,19 +354,13 @@ def _derive_wanted_settings(
 ) -> WantedSettings:
     """Return the parameters that a server must run with: those rendered, and those that its stack adds. Pure."""
     cluster = topology.cluster_of(wanted.machine)
-    list_stack_settings = partial(configuration_of(cluster).server_settings, cluster)
-
-    def merge_settings(files: Mapping[str, File]) -> dict[str, str]:
-        rendered = parse_settings(files, instance)
-        added = list_stack_settings(replace(instance, settings=rendered))
-        return rendered | {name: value for name, value in added.items() if value is not None}
-
-    file, stack_settings = observed.files.get(settings_file(instance)), list_stack_settings(instance)
+    stack_settings = configuration_of(cluster).server_settings(cluster, instance)
+    file = observed.files.get(settings_file(instance))
     return WantedSettings(
         wanted.machine,
         instance.name,
-        merge_settings(wanted.files),
-        tuple(map(merge_settings, wanted.earlier)),
+        merge_settings(cluster, instance, wanted.files),
+        tuple(merge_settings(cluster, instance, files) for files in wanted.earlier),
         file.path if file else settings_file(instance),
         of_stack={name for name, value in stack_settings.items() if value is not None},
         ignored={name for name, value in stack_settings.items() if value is None},

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PGPASS, SPARE_PGPASS
@@ -22,7 +22,7 @@ from tuchanka.services.zabbix.monitored import MONITORED
 from tuchanka.stacks.common import daemons, slot_guard
 from tuchanka.stacks.common.storage import is_storage_file
 from tuchanka.topology.instance import Instance
-from tuchanka.topology.types import Topology
+from tuchanka.topology.types import Cluster, Topology
 from tuchanka.topology.values import SECRET_NAME
 
 SERVER_FILES = ("postgresql.conf", "pg_hba.conf", "pg_ident.conf")
@@ -131,6 +131,13 @@ def parse_settings(files: Mapping[str, File], instance: Instance) -> dict[str, s
     """Return parameter → value in the instance's postgresql.conf as it is rendered; the last line wins."""
     text = files.get(settings_file(instance), File("")).content
     return {name.lower(): bare or _unquote(quoted) for name, quoted, bare in SETTING.findall(text)}
+
+
+def merge_settings(cluster: Cluster, instance: Instance, files: Mapping[str, File]) -> dict[str, str]:
+    """Return the parameters that a server runs with: those in its rendered files, and those that its stack adds."""
+    rendered = parse_settings(files, instance)
+    added = configuration_of(cluster).server_settings(cluster, replace(instance, settings=rendered))
+    return rendered | {name: value for name, value in added.items() if value is not None}
 
 
 def _unquote(text: str) -> str:

@@ -10,6 +10,7 @@ from tuchanka.cluster.contract.single_server import handover_of
 from tuchanka.cluster.deployment.inherited import read_inheritance
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.manage.apply.planning.model import refuse_first
 from tuchanka.manage.apply.single_server import access, conflicts, standbys
 from tuchanka.manage.apply.single_server.credentials import copy_credentials
 from tuchanka.manage.apply.single_server.exchange import is_handed_over, restart_as
@@ -70,13 +71,10 @@ async def hand_over(deployment: Deployment, instance: Instance, progress: Progre
 async def _read_unchanged(deployment: Deployment, instance: Instance, record: Inheritance) -> SingleServer:
     """Read the single server again, since a copy may take hours; refuse if it has changed since the plan."""
     server, current = await read_source(deployment.topology, instance, record.replicas, record.prefixed_cluster)
-    for obstacle in conflicts.find_server_obstacles(deployment.topology, instance, server):
-        raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint, code="obstacle")
+    refuse_first(*conflicts.find_server_obstacles(deployment.topology, instance, server))
     if current != record:
-        hint = "run apply again; a complete copy is kept"
-        raise DeploymentError(
-            "its configuration has changed since the plan", where=str(instance.data_from), hint=hint
-        )
+        what, hint = "its configuration has changed since the plan", "run apply again; a complete copy is kept"
+        raise DeploymentError(what, where=str(instance.data_from), hint=hint)
     return server
 
 
@@ -88,8 +86,7 @@ async def _prepare(deployment: Deployment, instance: Instance, record: Inheritan
     """
     server, others = await _read_unchanged(deployment, instance, record), access.list_standbys(instance)
     await together(*(copy_credentials(deployment, str(instance.data_from), node) for node in others))
-    for obstacle in await compare_other_nodes(deployment, instance, server, is_installed=True):
-        raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint, code="obstacle")
+    refuse_first(*await compare_other_nodes(deployment, instance, server, is_installed=True))
     await together(*(supply_joining_node(deployment, instance, node, [str(instance.data_from)]) for node in others))
     whys = await together(*(trial_start.refusal(deployment.machine(node), instance.paths) for node in instance.nodes))
     for node, why in zip(instance.nodes, whys, strict=True):
