@@ -135,9 +135,8 @@ async def apply_topology(
     """
     if differences(changes.parse_topology(deployment, text), topology):
         hint = f"use absolute paths, or keep the file in {deployment.folder.topology_folder}"
-        raise DeploymentError(
-            "its relative paths would resolve to other files in the deployment", where=topology.source, hint=hint
-        )
+        what = "its relative paths would resolve to other files in the deployment"
+        raise DeploymentError(what, where=topology.source, hint=hint)
     if isinstance(deployment, Lab):
         keep_image(deployment.folder)
     transition, gaps = make_transition(deployment, topology), dict[str, Gap]()
@@ -152,10 +151,8 @@ async def apply_topology(
         raise
     await end_stopping_changes(transition.deployment, work.clusters)
     rotation.note_clients(deployment)
-    return Outcome(
-        await _stamp_current_machines(transition.deployment, await plan_deployment(transition.deployment, topology)),
-        gaps,
-    )
+    remaining = await plan_deployment(transition.deployment, topology)
+    return Outcome(await _stamp_current_machines(transition.deployment, remaining), gaps)
 
 
 def describe_apply(
@@ -203,11 +200,8 @@ def describe_apply(
     tasks = [replace(task, undo=undo or task.undo) for task in tasks]
     if not work.is_partial:
         tasks += (task for replica in plan.replicas.items() for task in UpdateReplica(*replica).list_tasks(context))
-    clusters = tuple(
-        cluster.name
-        for cluster in deployment.topology.clusters
-        if cluster.name in work.clusters or cluster.name not in plan.idle
-    )
+    names = (cluster.name for cluster in deployment.topology.clusters)
+    clusters = tuple(name for name in names if name in work.clusters or name not in plan.idle)
     resume = ("apply", "--resume", *options)
     procedure = Procedure(ApplyEntry(), clusters, resume, tasks, lambda: deployment, measure=measure)
     if work.is_partial:

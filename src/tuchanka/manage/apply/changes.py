@@ -109,13 +109,10 @@ def inherit_timing(deployment: Deployment, topology: Topology) -> Topology:
     topology = with_recorded_inheritance(deployment.folder, with_recorded_sizes(deployment.path, topology))
     topology = with_recorded_family(deployment.path, topology)
     topology = with_recorded_ids(deployment.path, topology, deployment.topology)
-    ssh = deployment.topology.ssh
-    ssh = (
-        topology.ssh if topology.environment.owns_network else replace(ssh, hosts={**topology.ssh.hosts, **ssh.hosts})
-    )
-    return watchdogs.with_factors(
-        replace(topology, profile_was=timeouts, ssh=ssh), watchdogs.factors_of(deployment.topology)
-    )
+    if not topology.environment.owns_network:
+        own = deployment.topology.ssh
+        topology = replace(topology, ssh=replace(own, hosts={**topology.ssh.hosts, **own.hosts}))
+    return watchdogs.with_factors(replace(topology, profile_was=timeouts), watchdogs.factors_of(deployment.topology))
 
 
 def record_profile(deployment: Deployment, topology: Topology) -> None:
@@ -185,18 +182,11 @@ def is_set_up(deployment: Deployment, cluster: Cluster) -> bool:
 
 def list_existing_instances(deployment: Deployment) -> set[str]:
     """Return the names of the instances that may have data, also from a change that has not ended."""
-    clusters = (
-        cluster
-        for topology in (deployment.topology, *read_unfinished_topologies(deployment))
-        for cluster in topology.clusters
-    )
+    topologies = (deployment.topology, *read_unfinished_topologies(deployment))
     known = {cluster.name for cluster in deployment.topology.clusters if is_set_up(deployment, cluster)}
-    return {
-        instance.name
-        for cluster in clusters
-        if cluster.name in known or is_set_up(deployment, cluster)
-        for instance in cluster.instances
-    }
+    clusters = (cluster for topology in topologies for cluster in topology.clusters)
+    existing = (cluster for cluster in clusters if cluster.name in known or is_set_up(deployment, cluster))
+    return {instance.name for cluster in existing for instance in cluster.instances}
 
 
 def drop_notes(folder: Path) -> None:

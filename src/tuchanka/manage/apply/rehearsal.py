@@ -160,11 +160,8 @@ async def try_network(context: Context, *, are_firewalls_open: bool) -> None:
 
 async def _check_packages(context: Context) -> None:
     """Raise unless the machines that get packages can install them; only new clusters need the minimum versions."""
-    deployment, topology, system = (
-        context.deployment,
-        context.deployment.topology,
-        system_of(context.deployment.topology),
-    )
+    deployment, topology = context.deployment, context.deployment.topology
+    system = system_of(topology)
     of_new_clusters = needed_by(topology, [*map(topology.cluster, context.plan.new)])
 
     async def check_machine(name: str) -> None:

@@ -50,13 +50,10 @@ def check_rotation(deployment: Deployment, kinds: Collection[Renewable]) -> None
 
     It is allowed together with ``--renew authority``, and to resume a rotation.
     """
-    if (
-        Renewable.KEYS not in kinds
-        or Renewable.AUTHORITY in kinds
-        or read_entry(deployment.path, RotationEntry()).report
-    ):
+    if Renewable.KEYS not in kinds or Renewable.AUTHORITY in kinds:
         return
-    if not authorities.has_two_authorities(deployment.folder, deployment.topology):
+    is_resumed = read_entry(deployment.path, RotationEntry()).report
+    if not (is_resumed or authorities.has_two_authorities(deployment.folder, deployment.topology)):
         what = "clients that verify the CA would refuse the new certificates"
         hint = "first run 'tuchanka apply --renew authority', or add that option to replace the CA at once"
         raise DeploymentError(what, where=deployment.topology.name, hint=hint, code="obstacle")
@@ -177,15 +174,11 @@ async def _end_strangers(deployment: Deployment, cluster: Cluster, replicas: Col
     """End the sessions of tuchanka's roles from outside the deployment; report where old passwords may remain."""
     topology = deployment.topology
     hosts = (*topology.machines, *(vip for instance in cluster.instances for vip in instance.vips))
-    members = ", ".join(
-        map(literal, ("127.0.0.1", "::1", *(str(address) for host in hosts for address in list_addresses(host))))
-    )
+    addresses = (str(address) for host in hosts for address in list_addresses(host))
+    members = ", ".join(map(literal, ("127.0.0.1", "::1", *addresses)))
     for instance in cluster.instances:
-        roles = (
-            role
-            for role in list_own_roles(replace(cluster, instances=(instance,)))
-            if role != instance.paths.heartbeat
-        )
+        own_roles = list_own_roles(replace(cluster, instances=(instance,)))
+        roles = (role for role in own_roles if role != instance.paths.heartbeat)
         statement = END_STRANGERS.format(roles=", ".join(map(literal, roles)), members=members)
         copies = (*instance.nodes, *(replica.name for replica in cluster.replicas if replica.name in replicas))
         _, failures = await apart(*(psql(deployment.machine(name), instance.port, statement) for name in copies))

@@ -57,20 +57,17 @@ class Transition:
         With ``instance``, only that instance's server on the machine may be what is removed.
         """
         former = self.find_last_with(machine, instance)[1].topology
-        return with_topology(
-            self.deployment,
-            narrow_to_stable_part(former, (*self.topologies, self.deployment.topology), but=[machine]),
-        )
+        others = (*self.topologies, self.deployment.topology)
+        return with_topology(self.deployment, narrow_to_stable_part(former, others, but=[machine]))
 
     async def find_problems(self, cluster: str, servers: ServerProgress | None = None) -> tuple[Finding, ...]:
         """Return the problems of a cluster; none if it is healthy by any topology of the transition."""
         wanted = self.stable.topology.cluster(cluster)
         if wanted.witness and is_witness_moved(self.topologies, self.deployment.topology):
             return tuple(find_vote_obstacles(await stack_of(wanted).observe(self.stable, wanted)))
+        views = {repr(view.topology): view for view in (self.stable, *self.earlier.values(), self.deployment)}
         problems = []
-        for deployment in {
-            repr(view.topology): view for view in (self.stable, *self.earlier.values(), self.deployment)
-        }.values():
+        for deployment in views.values():
             for version in list_cluster_versions(cluster, [deployment.topology]):
                 state = await stack_of(version).observe(deployment, version)
                 if servers and deployment.topology == self.deployment.topology:

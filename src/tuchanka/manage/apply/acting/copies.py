@@ -82,9 +82,8 @@ async def fetch_copy(deployment: Deployment, instance: Instance, node: str, prim
 async def set_data_aside(machine: Node, paths: InstancePaths, change: int) -> None:
     """Rename a data directory, if it has data, to ``DATA.kept-CHANGE``; refuse that while a server runs in it."""
     if await pg_ctl.port(machine, paths) is not None:
-        raise DeploymentError(
-            f"a server still runs on {paths.data}", where=machine.name, hint="stop that server, and run apply again"
-        )
+        hint = "stop that server, and run apply again"
+        raise DeploymentError(f"a server still runs on {paths.data}", where=machine.name, hint=hint)
     await stop_work(machine, paths)
     if await read_system_identifier(machine, paths):
         await kept.record_directories(machine, paths)

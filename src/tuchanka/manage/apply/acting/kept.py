@@ -51,14 +51,11 @@ class Leftovers:
 
 def _map_nodes(deployment: Lab | Servers) -> dict[str, Node]:
     """Return the installed nodes, and the servers that were nodes."""
-    current = {
-        machine.name: deployment.machine(machine.name)
-        for machine in deployment.topology.machines
-        if deployment.topology.is_node(machine.name)
-    }
+    nodes = (node.name for cluster in deployment.topology.clusters for node in cluster.nodes)
+    current = {name: deployment.machine(name) for name in nodes if deployment.made(name)}
     retired = changes.read_retired_machines(deployment) if isinstance(deployment, Servers) else {}
     former = {name: Servers(topology).machine(name) for name, topology in retired.items() if topology.is_node(name)}
-    return {name: machine for name, machine in current.items() if deployment.made(name)} | former
+    return current | former
 
 
 async def record_directories(machine: Node, paths: InstancePaths) -> None:
@@ -101,11 +98,8 @@ async def delete_leftovers(deployment: Lab | Servers, leftovers: Leftovers, prog
     for copy in leftovers.copies:
         with progress.step("forget", copy.machine):
             if not (await nodes[copy.machine].run(["sh", "-c", pg_ctl.runs(copy.folder)], check=False)).status:
-                raise DeploymentError(
-                    f"a PostgreSQL server is running in {copy.folder}",
-                    where=copy.machine,
-                    hint="stop that server first",
-                )
+                what = f"a PostgreSQL server is running in {copy.folder}"
+                raise DeploymentError(what, where=copy.machine, hint="stop that server first")
             await data_files.set_aside(nodes[copy.machine], copy.paths, copy.change, "drop-old")
     for name, topology in changes.read_retired_machines(deployment).items():
         if isinstance(deployment, Lab):

@@ -145,16 +145,12 @@ async def ask_devices(deployment: Deployment, cluster: Cluster, progress: Progre
     """Raise ``DeploymentError`` unless each fencing device, queried from each other node, reports power on."""
     for device in cluster.fencing.devices:
         with progress.step("device", device.node):
-            for answer in await require_part(stack_of(cluster).fencer, cluster).ask_device(
-                deployment, cluster, device
-            ):
+            fencer = require_part(stack_of(cluster).fencer, cluster)
+            for answer in await fencer.ask_device(deployment, cluster, device):
                 if answer.says != "on":
                     what = f"its fencing device, queried from {answer.by}, reports: {answer.says or answer.problem}"
-                    raise DeploymentError(
-                        what,
-                        where=device.node,
-                        hint="correct the device's parameters or password, and run apply again",
-                    )
+                    hint = "correct the device's parameters or password, and run apply again"
+                    raise DeploymentError(what, where=device.node, hint=hint)
 
 
 async def start_new_cluster(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
@@ -247,10 +243,8 @@ async def change_services(
     await write_files(machine, topology, {*paths, *consumed, *changed_secrets}, secrets)
     await machines.prepare(topology, machine)
     await machine.run(["systemctl", "daemon-reload"])
-    if (
-        any(path.startswith(LINK) for path in paths)
-        and not machine_files(topology, name).keys() & render_package().keys()
-    ):
+    changes_package = any(path.startswith(LINK) for path in paths)
+    if changes_package and machine_files(topology, name).keys().isdisjoint(render_package()):
         await machine.run(["sh", "-ec", REMOVE_PACKAGE])
     if any(find_impact(topology, name, path).activation is None for path in {*paths, *changed_secrets}):
         for server in {SERVER, repository.UNIT}.intersection(units):  # it reads its configuration when it starts

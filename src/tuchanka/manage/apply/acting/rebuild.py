@@ -30,9 +30,8 @@ async def has_lost_voter(deployment: Deployment, cluster: Cluster) -> bool:
             return False
 
     services = {machine.name for machine in deployment.topology.services}
-    return any(
-        await together(*(is_lost(name) for name in needed_by(deployment.topology, [cluster]) if name not in services))
-    )
+    voters = (name for name in needed_by(deployment.topology, [cluster]) if name not in services)
+    return any(await together(*map(is_lost, voters)))
 
 
 async def install_node(deployment: Lab | Servers, name: str, rebuild: Rebuild, progress: Progress) -> None:

@@ -95,9 +95,8 @@ def order_parts(change: TopologyChange, cluster: Cluster) -> Sequence[Part]:
     if instances := _list_vip_changes(change, cluster):  # the standbys follow a VIP only while it exists
         order = ("shared", "nodes", "quorum") if instances[0].has_vip else PARTS
     if cluster.nodes[0].name in list_rewired(change.desired, change.earlier):
-        return sorted(
-            order, key=lambda part: part != "quorum"
-        )  # the nodes restart with the links that all have loaded
+        # The nodes restart with the links that all have loaded.
+        return sorted(order, key=lambda part: part != "quorum")
     return order
 
 

@@ -103,12 +103,8 @@ def _list_former_witness_paths(change: TopologyChange, machine: str) -> set[str]
     if machine not in host_moves.list_former_witnesses(change.earlier, change.desired):
         return set()
     topologies = (topology for topology in change.earlier if topology.has_machine(machine))
-    return {
-        path
-        for topology in topologies
-        for stack in stacks_of(topology)
-        for path in stack.render_files(topology, machine)
-    }
+    rendered = (stack.render_files(topology, machine) for topology in topologies for stack in stacks_of(topology))
+    return set().union(*rendered)
 
 
 def _surround_with_archive_move(change: TopologyChange, steps: Sequence[Step]) -> Sequence[Step]:

@@ -150,13 +150,14 @@ def _decide_ordinary_change(change: TopologyChange, *, take_over: bool) -> Work:
     """Return the steps that correct the plan's differences; ``take_over`` also overwrites manual changes.
 
     While a synchronous primary runs without its only standby (``alone``), and neither a key changes nor a machine is
-    new, only the updates without downtime are returned.
+    new, only the updates without downtime are returned, and its cluster need not be healthy.
     """
     plan = change.plan
     change = _take_differences(change, take_over=take_over)
     files = select_files(change)
     if plan.alone and not (change.changed_keys or plan.bare):
-        return _decide_lone_update(change)
+        work = _assemble_updates(change, [*order_lone_update(change)])
+        return replace(work, serving=tuple(name for name in work.serving if name not in plan.alone))
     steps = add_host_moves(change, [*order_steps(change, files)])
     if archive_removal.is_removed(change.earlier, change.desired):
         # Files go only after the servers' restarts: a standby exits if its restore_command does not exist.
@@ -164,12 +165,6 @@ def _decide_ordinary_change(change: TopologyChange, *, take_over: bool) -> Work:
     work = _assemble_work(change, steps)
     refusals.refuse_unobserved(plan, work.serving)
     return work
-
-
-def _decide_lone_update(change: TopologyChange) -> Work:
-    """Return the updates for a pair whose primary runs without its standby; that cluster need not be healthy."""
-    work = _assemble_updates(change, [*order_lone_update(change)])
-    return replace(work, serving=tuple(name for name in work.serving if name not in change.plan.alone))
 
 
 def _assemble_updates(change: TopologyChange, steps: Sequence[Step]) -> Work:
@@ -230,13 +225,10 @@ def _assemble_work(change: TopologyChange, steps: Sequence[Step]) -> Work:
         writes_only_secrets = bool(step.written_paths) and secrets.issuperset(step.written_paths)
         return step.needs_healthy_cluster and not writes_only_secrets  # a wrong password may be the problem
 
+    changing = [step for step in steps if step.written_paths != (HOSTS,) and not isinstance(step, InstallMachines)]
     changed, serving = [], []
     for cluster in change.desired.clusters:
-        cluster_steps = [
-            step
-            for step in steps
-            if step.concerns(cluster) and step.written_paths != (HOSTS,) and not isinstance(step, InstallMachines)
-        ]
+        cluster_steps = [step for step in changing if step.concerns(cluster)]
         if cluster_steps:
             changed.append(cluster.name)
         if any(map(needs_healthy_cluster, cluster_steps)) and cluster.name not in change.plan.idle:
@@ -285,12 +277,10 @@ def _plan_other_machines(change: TopologyChange, but: Collection[str]) -> Iterat
 
 def _plan_databases(change: TopologyChange) -> Iterator[Step]:
     """Yield a step for each instance whose declared databases or roles are to be changed."""
+    of_databases = [difference for difference in change.taken if difference.kind == "database"]
     for cluster in change.desired.clusters:
         for instance in cluster.instances:
-            differences = [
-                taken for taken in change.taken if (taken.kind, taken.where) == ("database", instance.name)
-            ]
-            if differences:
+            if differences := [difference for difference in of_databases if difference.where == instance.name]:
                 taken_over = dict.fromkeys(difference.subject for difference in differences if difference.by_hand)
                 yield ChangeDatabases(cluster.name, instance.name, tuple(taken_over))
 
@@ -304,6 +294,5 @@ def _plan_new_domain(change: TopologyChange) -> Iterator[Step]:
 def _plan_removed_witness(change: TopologyChange) -> Iterator[Step]:
     """Yield the steps that uninstall the former witnesses, if the desired topology has no witness."""
     if not change.desired.witness:
-        yield from map(
-            RetireMachine, sorted({topology.witness.name for topology in change.earlier if topology.witness})
-        )
+        witnesses = {topology.witness.name for topology in change.earlier if topology.witness}
+        yield from map(RetireMachine, sorted(witnesses))

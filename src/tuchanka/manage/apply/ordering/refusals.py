@@ -53,9 +53,8 @@ def _refuse_removals(change: TopologyChange) -> None:
     for difference in change.plan.differences:
         if difference.origin == "removed":
             what = f"the topology takes access away ({difference.subject}: {difference.lines[0]})"
-            raise DeploymentError(
-                what, where=difference.where, hint="pass --prune to confirm that", code="needs-prune"
-            )
+            hint = "pass --prune to confirm that"
+            raise DeploymentError(what, where=difference.where, hint=hint, code="needs-prune")
 
 
 def _refuse_lockouts(plan: Plan) -> None:

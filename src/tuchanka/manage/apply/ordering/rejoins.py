@@ -48,9 +48,8 @@ def _refuse_without_installed_node(plan: Plan, cluster: Cluster) -> None:
 
 def _plan_lost_data(change: TopologyChange) -> Iterator[RejoinMachine]:
     """Yield a step for each node that has lost a copy, if each instance of its cluster has a primary."""
-    for node in dict.fromkeys(
-        difference.where for difference in change.plan.differences if difference.kind == "data"
-    ):
+    nodes = (difference.where for difference in change.plan.differences if difference.kind == "data")
+    for node in dict.fromkeys(nodes):
         cluster = change.desired.cluster_of(node)
         if change.plan.has_all_primaries(cluster):
             yield RejoinMachine(node, cluster.name)

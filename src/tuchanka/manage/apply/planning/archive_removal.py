@@ -58,9 +58,8 @@ def refuse_unsafe_removal(applied: Topology, desired: Topology, *, prune: bool) 
     """Refuse to drop a repository or archiving without ``prune``, or to end archiving along with other changes."""
     if (retired := list_retired(applied, desired)) and not prune:
         what = f"no recovery would use the backups in {' and '.join(retired)} any more"
-        raise DeploymentError(
-            what, where=desired.source, hint="pass --prune to retire that repository", code="needs-prune"
-        )
+        hint = "pass --prune to retire that repository"
+        raise DeploymentError(what, where=desired.source, hint=hint, code="needs-prune")
     removed_keys = _list_removed_keys(applied, desired)
     if not removed_keys:
         return

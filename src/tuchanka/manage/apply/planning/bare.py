@@ -118,9 +118,8 @@ def _report_used_ports(machine: str, ports: Iterable[int], listening: str) -> It
     """Yield an obstacle for each of the ``ports`` that is in ``listening``, the ADDRESS:PORT words from ss."""
     taken = {place.rpartition(":")[2] for place in listening.split()}
     for port in (port for port in dict.fromkeys(ports) if str(port) in taken):
-        yield Problem(
-            machine, f"the port {port} is in use", "stop the program that 'ss -lntp' names, or change its port"
-        )
+        hint = "stop the program that 'ss -lntp' names, or change its port"
+        yield Problem(machine, f"the port {port} is in use", hint)
 
 
 def _report_claims(machine: str, claims: Iterable[PortClaim]) -> Iterator[Problem]:
@@ -147,19 +146,15 @@ def find_obstacles(topology: Topology, machine: str, shown: Mapping[str, str], *
         yield Problem(machine, what, "mount /proc without hidepid, or with gid= set to a group of the user hacluster")
     locales = shown["locales"].replace(".utf8", ".UTF-8").split()
     if topology.is_node(machine) and topology.locale not in {*locales, *list_required(topology, machine).locales}:
-        yield Problem(
-            machine,
-            f"lacks the locale {topology.locale}",
-            f"generate it with '{system_of(topology).commands.make_locale}'",
-        )
+        hint = f"generate it with '{system_of(topology).commands.make_locale}'"
+        yield Problem(machine, f"lacks the locale {topology.locale}", hint)
     yield from _report_used_vips(machine, shown)
     yield from _report_claims(machine, read_claims(shown["claims"]))
     if ours:
         return
     if taken := shown["taken"].splitlines():
-        yield Problem(
-            machine, f"is already in use: {taken[0]}", "run 'tuchanka adopt HOST' to monitor an existing cluster"
-        )
+        hint = "run 'tuchanka adopt HOST' to monitor an existing cluster"
+        yield Problem(machine, f"is already in use: {taken[0]}", hint)
         return
     serving = {
         instance.port

@@ -209,9 +209,8 @@ def compare_settings(wanted: WantedSettings, server: Server) -> Iterator[Differe
             for file, text in beside.items()
             if not setting.means_the_same(text, value) and (file.endswith(SYSTEM) or not by_stack)
         }
-        if (
-            name in server.raised
-        ):  # the next ALTER SYSTEM would quote that line, which then passes for a manual change
+        # The next ALTER SYSTEM would quote a raised limit's line, which then passes for a manual change.
+        if name in server.raised:
             overrides |= {file: text for file, text in beside.items() if file.endswith(SYSTEM)}
         runs = name not in server.settings or name in ignored or setting.runs_with(value)
         if runs and not overrides:
@@ -277,6 +276,7 @@ def compare_shared_keys(
             elif record is not None and record.get(key) == live.get(key):
                 origin = "version"
             sides = (("-", live.get(key)), ("+", wanted.get(key)))
+            lines = (f"{sign}{key}{text and f' = {text}'}" for sign, text in sides if text is not None)
             impact = find_impact(key)
             yield Difference(
                 cluster,
@@ -284,9 +284,7 @@ def compare_shared_keys(
                 key,
                 origin,
                 impact.consequence,
-                tuple(
-                    mask_secrets(f"{sign}{key}{text and f' = {text}'}") for sign, text in sides if text is not None
-                ),
+                tuple(map(mask_secrets, lines)),
                 impact.instance,
                 asked=any(values.get(key) != wanted.get(key) for values in earlier),
                 dormant=True,

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from functools import reduce
 
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError, Problem
 from tuchanka.base.runner import Runner
@@ -55,10 +56,7 @@ async def compare_databases(desired: Deployment, earlier: Sequence[Topology], pl
             return Plan(unseen=(Unseen(cluster, f"the databases and roles of {name}: {error}"),))
         return Plan(differences=tuple(list_differences(situation)), warnings=tuple(warn_of_other_owners(situation)))
 
-    whole = Plan()
-    for part in await together(*map(compare, map_instances(topology).values())):
-        whole = add_databases(whole, part)
-    return whole
+    return reduce(add_databases, await together(*map(compare, map_instances(topology).values())), Plan())
 
 
 async def plan_withholding(primary: Runner, topology: Topology, situation: Situation) -> Plan | None:

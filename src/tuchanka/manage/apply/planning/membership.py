@@ -136,45 +136,33 @@ def _list_refusals(
     if not reshape:
         return
     if reshape.grows and reshape.shrinks:
-        yield (
-            "the change both adds and removes members",
-            "replace one node per apply, and add or remove other members with a separate apply",
-        )
+        hint = "replace one node per apply, and add or remove other members with a separate apply"
+        yield "the change both adds and removes members", hint
     if any(changes_timeouts(old, desired) for old in earlier):
-        yield (
-            "timeouts or helpers would change together with the cluster's members",
-            "change the timeouts or helpers with a separate apply",
-        )
+        hint = "change the timeouts or helpers with a separate apply"
+        yield "timeouts or helpers would change together with the cluster's members", hint
     yield from filter(None, (configuration_of(cluster).members.refusal(old, cluster) for old in before))
     for instance in reshape.new_instances:
         if any(instance.name == applied.name for applied in before[0].instances):
-            yield (
-                f"the removal of {instance.name} has already begun",
-                "finish that apply first; the data directory is kept",
-            )
+            hint = "finish that apply first; the data directory is kept"
+            yield f"the removal of {instance.name} has already begun", hint
     for instance in narrow_to_stable_part(desired, earlier).cluster(cluster.name).instances:
         modes = (version.instance(instance.name).synchronous for version in (cluster, *before))
         if not instance.nodes:
-            yield (
-                f"no existing copy of {instance.name} would remain",
-                "add the new node with one apply, then remove the old node with a second",
-            )
+            hint = "add the new node with one apply, then remove the old node with a second"
+            yield f"no existing copy of {instance.name} would remain", hint
         if max((mode.count for mode in modes if mode), default=0) >= len(instance.nodes):
             what = f"commits of {instance.name} would wait for a standby that is being added or removed"
             yield what, "change 'synchronous' with a separate apply"
         becomes_pair = cluster.instance(instance.name).is_pair and not before[0].instance(instance.name).is_pair
         if becomes_pair and reshape.regroups and cluster.traits.fences:
-            yield (
-                f"{instance.name} would become a synchronous pair while the cluster's voters change",
-                "change the voters with synchronous = false, then remove that key with a second apply",
-            )
+            hint = "change the voters with synchronous = false, then remove that key with a second apply"
+            yield f"{instance.name} would become a synchronous pair while the cluster's voters change", hint
     gone = [*reshape.going, *(instance.name for instance in reshape.old_instances)]
     gone = gone or [f"{instance.name} on {node}" for instance, node in reshape.old_copies]
     if gone and not prune:
-        yield (
-            f"{' and '.join(gone)} would be removed",
-            "pass --prune to confirm the removal; the data directories are kept",
-        )
+        hint = "pass --prune to confirm the removal; the data directories are kept"
+        yield f"{' and '.join(gone)} would be removed", hint
 
 
 def narrow_to_stable_part(topology: Topology, others: Sequence[Topology], but: Collection[str] = ()) -> Topology:

@@ -69,11 +69,8 @@ async def plan_deployment(deployment: Lab | Servers, topology: Topology) -> Plan
         stamps={name: state.stamp for name, state in observed.items()},
         unfinished={name: paths for name, paths in changes.read_pending(deployment.path).items() if name in observed},
     )
-    return add_databases(
-        *await both(
-            _complete_plan(deployment, topology, earlier, observed, plan), compare_databases(desired, earlier, plan)
-        )
-    )
+    completion = _complete_plan(deployment, topology, earlier, observed, plan)
+    return add_databases(*await both(completion, compare_databases(desired, earlier, plan)))
 
 
 async def _complete_plan(

@@ -53,9 +53,6 @@ def list_new_proxied(applied: Topology, desired: Topology, uncreated: Collection
         old = before.get(name)
         if not (old and new.proxy) or (old.nodes, old.hba, old.ssl) != (new.nodes, new.hba, new.ssl):
             continue
-        if (
-            not old.proxy
-            or {*old.proxy.machines} < {*new.proxy.machines}
-            or old.proxy.is_pooled < new.proxy.is_pooled
-        ):
+        was, now = old.proxy, new.proxy
+        if not was or {*was.machines} < {*now.machines} or was.is_pooled < now.is_pooled:
             yield new

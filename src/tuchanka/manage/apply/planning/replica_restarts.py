@@ -32,13 +32,11 @@ async def predict_restarts(
     if not text or await read_mark(machine, files.DETACHING):
         return []
     old, new = files.parse_replica_settings(text), make_replica_settings(topology, machine.name)
-    restarts = []
+    restarts, existing = [], {(copy.name, copy.postgresql) for copy in old.instances}
     for instance in topology.find_replica(machine.name)[0].instances:
         copy = describe_copy(topology, instance, machine.name)
         seen = await server.observe_server(machine, copy)
-        if not seen.in_recovery or (copy.name, copy.postgresql) not in {
-            (c.name, c.postgresql) for c in old.instances
-        }:
+        if not seen.in_recovery or (copy.name, copy.postgresql) not in existing:
             continue
         # A delayed replica learns of the primary's limits only after its delay.
         coming = {} if new.delay_s else _find_new_limits(topology, instance, taken)

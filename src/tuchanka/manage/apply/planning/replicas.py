@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 
 from tuchanka.base.directories import parent_of
 from tuchanka.base.errors import Problem
@@ -63,9 +64,9 @@ async def _find_edited(machine: Node, paths: Collection[str]) -> list[str]:
 async def _survey_replica(
     deployment: Lab | Servers,
     applied: Topology,
+    taken: Collection[Difference],
     name: str,
     silence: str,
-    taken: Collection[Difference],
     *,
     take_over: bool,
 ) -> ReplicaSurvey:
@@ -107,9 +108,7 @@ def _list_replicas(topology: Topology, plan: Plan) -> list[str]:
 async def find_silences(deployment: Lab | Servers, topology: Topology) -> dict[str, str]:
     """Return each existing replica → why it is unreachable, or empty. Run beside other work to hide the wait."""
     reached = with_topology(deployment, topology)
-    names = [
-        replica.name for cluster in topology.clusters for replica in cluster.replicas if reached.made(replica.name)
-    ]
+    names = [replica.name for replica in topology.replicas if reached.made(replica.name)]
     return dict(zip(names, await together(*(find_silence(reached.machine(name)) for name in names)), strict=True))
 
 
@@ -123,19 +122,8 @@ async def add_replicas(
     """
     names = _list_replicas(topology, plan)
     taken = [difference for difference in plan.differences if is_taken(difference, take_over=take_over)]
-    surveys = await together(
-        *(
-            _survey_replica(
-                with_topology(deployment, topology),
-                deployment.topology,
-                name,
-                silences.get(name, ""),
-                taken,
-                take_over=take_over,
-            )
-            for name in names
-        )
-    )
+    survey = partial(_survey_replica, with_topology(deployment, topology), deployment.topology, taken)
+    surveys = await together(*(survey(name, silences.get(name, ""), take_over=take_over) for name in names))
     return replace(
         plan,
         replicas={replica.name: replica.work for replica in surveys if not replica.warnings},

@@ -97,13 +97,9 @@ async def _list_server_warnings(deployment: Deployment, name: str, *, is_bare: b
     topology, machine = deployment.topology, deployment.machine(name)
     system = system_of(topology)
     if is_bare:
-        ports = ", ".join(
-            dict.fromkeys(f"{opening.port}/{opening.protocol}" for opening in list_openings(topology, name))
-        )
-        what, hint = (
-            f"apply opens {ports} in the firewall",
-            "only the sites' subnets and client_networks are admitted",
-        )
+        ports = dict.fromkeys(f"{opening.port}/{opening.protocol}" for opening in list_openings(topology, name))
+        what = f"apply opens {', '.join(ports)} in the firewall"
+        hint = "only the sites' subnets and client_networks are admitted"
         return [Problem(name, what, hint)] if await has_firewall(topology, machine) else []
     minimums = list_minimums(system, needs_of(topology, name).packages)
     installed = await system.installer.read_versions(machine, [*minimums]) if minimums else {}

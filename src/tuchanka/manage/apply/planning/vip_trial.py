@@ -51,14 +51,8 @@ async def try_vips(deployment: Deployment, vips: Iterable[tuple[Instance, Vip]],
 async def _try_vip(deployment: Deployment, vip: Vip, port: int, node: str, peer: str) -> None:
     """Put a VIP on ``node`` for a moment; raise ``DeploymentError`` unless ``peer`` reaches it on ``port``."""
     holder, target = deployment.machine(node), (str(vip.address), str(port))
-    hold = [
-        "perl",
-        "-e",
-        HOLD,
-        str(find_client_address(deployment.topology.machine(node))),
-        *target,
-        f"{paced(HOLD_S):.0f}",
-    ]
+    own_address = find_client_address(deployment.topology.machine(node))
+    hold = ["perl", "-e", HOLD, str(own_address), *target, f"{paced(HOLD_S):.0f}"]
     holding = asyncio.create_task(holder.run(hold, timeout=2 * HOLD_S))
     try:
         reach = ["perl", "-e", REACH, *target, f"{paced(REACH_S):.0f}"]
@@ -71,9 +65,7 @@ async def _try_vip(deployment: Deployment, vip: Vip, port: int, node: str, peer:
         await holder.run(["ip", "-4", "address", "flush", "to", target[0]])
     what, hint = f"can't reach the VIP {vip.address} on {node}", WITHOUT_VIP
     if verdict == "small":
-        what, hint = (
-            f"{what} with {size[0]} bytes in a packet",
-            "lower the nodes' MTU to that of the path between them",
-        )
+        what += f" with {size[0]} bytes in a packet"
+        hint = "lower the nodes' MTU to that of the path between them"
     if verdict != "reached":
         raise DeploymentError(what, where=peer, hint=hint, code="vip-unreachable")

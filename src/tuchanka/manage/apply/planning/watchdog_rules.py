@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from tuchanka.base.errors import DeploymentError, Problem
 from tuchanka.cluster.contract.blueprint import blueprint_of, watchdog_s
@@ -82,14 +83,11 @@ def find_needed_factors(
 ) -> dict[str, float]:
     """Return cluster → largest ratio of reset time to watchdog timeout; unreachable nodes count as ``applied``."""
     known = {watchdog.node: watchdog.factor for watchdog in watchdogs}
-    return {
-        cluster.name: max(
-            known.get(node.name, applied.get(cluster.name, UNMEASURED_FACTOR)) for node in cluster.nodes
-        )
-        if uses_watchdogs(cluster)
-        else 1.0
-        for cluster in topology.clusters
-    }
+    needed = {cluster.name: 1.0 for cluster in topology.clusters}
+    for cluster in filter(uses_watchdogs, topology.clusters):
+        assumed = applied.get(cluster.name, UNMEASURED_FACTOR)
+        needed[cluster.name] = max(known.get(node.name, assumed) for node in cluster.nodes)
+    return needed
 
 
 def choose_next_factors(
@@ -142,9 +140,8 @@ def predict_failover_s(topology: Topology, cluster: str, factor: float) -> float
 
 def is_too_short(topology: Topology, cluster: str, applied: float, needed: float) -> bool:
     """Say whether the timeouts for the ``applied`` watchdog reset factor are shorter than for the ``needed`` one."""
-    return applied < needed and predict_failover_s(topology, cluster, applied) < predict_failover_s(
-        topology, cluster, needed
-    )
+    predict = partial(predict_failover_s, topology, cluster)
+    return applied < needed and predict(applied) < predict(needed)
 
 
 def find_holders(node: str, device: Device) -> Iterator[Problem]:
@@ -202,16 +199,11 @@ def explain_factors(
             cost = f"a failover then takes {needed_s:.0f} s instead of {current_s:.0f} s"
             yield Problem(name, what + risk, f"apply {verb} them{when}; {cost}", "warning")
         assumed = [
-            watchdog
-            for watchdog in watchdogs
-            if watchdog.cluster == name and watchdog.basis in {"unmeasured", "outdated"}
+            rated for rated in watchdogs if rated.cluster == name and rated.basis in {"unmeasured", "outdated"}
         ]
         if assumed and exact_s < needed_s:
-            which = ", ".join(
-                f"{watchdog.node} ({watchdog.device.identity})" for watchdog in assumed if watchdog.device
-            )
-            what = (
-                f"the watchdog is not measured on {which}, which adds up to {needed_s - exact_s:.0f} s to a failover"
-            )
-            hint = MEASURE_BARE if all(watchdog.node in bare for watchdog in assumed) else MEASURE
+            which = ", ".join(f"{rated.node} ({rated.device.identity})" for rated in assumed if rated.device)
+            added_s = needed_s - exact_s
+            what = f"the watchdog is not measured on {which}, which adds up to {added_s:.0f} s to a failover"
+            hint = MEASURE_BARE if all(rated.node in bare for rated in assumed) else MEASURE
             yield Problem(name, what, hint, "warning")

@@ -247,10 +247,8 @@ def list_replica_warnings(server: SingleServer, node: str, replica: SingleServer
 
 def list_node_checks(topology: Topology, instance: Instance, server: SingleServer) -> dict[str, str]:
     """Return the name of each fact of a node → the shell command that shows it."""
-    package, places = (
-        system_of(topology).packages.server.format(server.version),
-        shlex.join((server.data, *server.tablespaces)),
-    )
+    package = system_of(topology).packages.server.format(server.version)
+    places = shlex.join((server.data, *server.tablespaces))
     return {
         "architecture": "uname -m",
         "glibc": "getconf GNU_LIBC_VERSION | cut -d ' ' -f 2",

@@ -194,9 +194,8 @@ async def wait_caught_up(deployment: Deployment, instance: Instance, node: str, 
 async def _read_replayed(deployment: Deployment, instance: Instance, node: str) -> str:
     """Return the last LSN that the node's server has replayed; ``0/0`` if there is none."""
     query = "select coalesce(pg_last_wal_replay_lsn(), '0/0');\n"
-    return (
-        await psql(deployment.machine(node), instance.port, query, programs=instance.paths.programs)
-    ).stdout.strip()
+    done = await psql(deployment.machine(node), instance.port, query, programs=instance.paths.programs)
+    return done.stdout.strip()
 
 
 async def _lacks_wal(deployment: Deployment, instance: Instance, node: str) -> bool:

@@ -114,11 +114,8 @@ class CopyArchive(MachineStep):
         holder = find_holder(deployment, context.transition.topologies)
         if locate_repository(holder.topology) == locate_repository(topology):
             return
-        source, target, host = (
-            _open_repository(holder),
-            _open_repository(deployment),
-            deployment.machine(self.machine),
-        )
+        source, target = _open_repository(holder), _open_repository(deployment)
+        host = deployment.machine(self.machine)
         with context.progress.step("copy", self.machine) as note:
             await machines.add_packages(topology, host)
             await carry_hosting_packages(deployment, host)
