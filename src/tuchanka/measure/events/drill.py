@@ -3,16 +3,16 @@
 import getpass
 import os
 import socket
-from dataclasses import dataclass, field
-from typing import ClassVar, Literal
+from dataclasses import field
+from typing import Literal
 
-from tuchanka.measure.events.kinds import Event
+from tuchanka.measure.events.kinds import Event, define_event
 
 AttemptOutcome = Literal["ok", "failed", "silent", "ended"]
 NOT_TESTED = "not tested"
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("drill-started")
 class DrillStarted(Event):
     """Who started the run on which host, and the objectives of the trials that follow; null means no objective.
 
@@ -20,7 +20,6 @@ class DrillStarted(Event):
     ``note`` is shown below the report's headline. A failover that ``is_simulated`` is one of ``try``.
     """
 
-    kind: ClassVar[str] = "drill-started"
     user: str
     host: str
     application: str = ""
@@ -31,29 +30,27 @@ class DrillStarted(Event):
     is_simulated: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("attempt")
 class Attempt(Event):
     """One attempt of the user's application, which began at about ``due``; its outcome was known at ``t``.
 
     ``silent``: the application has reported nothing for much longer than usual. ``ended``: the client has exited.
     """
 
-    kind: ClassVar[str] = "attempt"
     instance: str
     due: float
     outcome: AttemptOutcome
     error: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("application-timed-out")
 class ApplicationTimedOut(Event):
     """The application had not recovered when the wait for it ended, although the database had."""
 
-    kind: ClassVar[str] = "application-timed-out"
     trial: int
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("connections-observed")
 class ConnectionsObserved(Event):
     """The application's connections at the end of a trial of ``try``; ``statements`` have succeeded since the fault.
 
@@ -66,7 +63,6 @@ class ConnectionsObserved(Event):
     the strikes ended has ``finished_in_round``.
     """
 
-    kind: ClassVar[str] = "connections-observed"
     trial: int
     statements: int = 0
     waiting: list[str] = field(default_factory=list)
@@ -80,14 +76,13 @@ class ConnectionsObserved(Event):
     finished_in_round: int = 0
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("keys-compared")
 class KeysCompared(Event):
     """The keys that the application has ``acknowledged``, compared with the rows of the query of ``--keys``.
 
     The ``lost`` keys were acknowledged within ``lost_s`` seconds; ``duplicated`` keys have several rows.
     """
 
-    kind: ClassVar[str] = "keys-compared"
     trial: int
     acknowledged: int
     lost: int = 0
@@ -97,11 +92,10 @@ class KeysCompared(Event):
     duplicated_examples: list[str] = field(default_factory=list)
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("application-logged")
 class ApplicationLogged(Event):
     """The first and the last lines of the application's output, with their local times and without secrets."""
 
-    kind: ClassVar[str] = "application-logged"
     trial: int
     lines: list[str]
 

@@ -1,19 +1,17 @@
 """The events of a load with habits: which habits a trial had, and what their invariants and pg_amcheck showed."""
 
-from dataclasses import dataclass, field
-from typing import ClassVar
+from dataclasses import field
 
-from tuchanka.measure.events.kinds import Event
+from tuchanka.measure.events.kinds import Event, define_event
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("habits-chosen")
 class HabitsChosen(Event):
     """The trial's ``habits`` with their invariants, and the reason for each habit that was ``left_out``.
 
     ``table_bytes`` is the size of the large table, and ``lead_s`` how long the habits ran before the fault.
     """
 
-    kind: ClassVar[str] = "habits-chosen"
     trial: int
     instance: str
     habits: dict[str, str]
@@ -22,14 +20,13 @@ class HabitsChosen(Event):
     lead_s: float = 0.0
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("invariant-checked")
 class InvariantChecked(Event):
     """A habit's invariant was tested on ``nodes``; it has ``violations``, or ``problems`` prevented a test.
 
     ``rounds`` ended well, and ``failed`` rounds did not. The primary lacks ``lost`` acknowledged rounds.
     """
 
-    kind: ClassVar[str] = "invariant-checked"
     trial: int
     habit: str
     nodes: list[str]
@@ -40,11 +37,10 @@ class InvariantChecked(Event):
     lost: int = 0
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("amcheck-run")
 class AmcheckRun(Event):
     """pg_amcheck read the load's databases on a node; ``problem`` says why it could not finish."""
 
-    kind: ClassVar[str] = "amcheck-run"
     trial: int
     node: str
     corruptions: list[str] = field(default_factory=list)

@@ -5,9 +5,10 @@ wall-clock time. What judges a trial (``analysis``, ``report``) reads these even
 holds a secret. They stand here in the order in which a trial writes them.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass, field, fields
 from functools import cache
-from typing import Any, ClassVar, Literal
+from typing import Any, ClassVar, Literal, dataclass_transform
 
 from tuchanka.measure.events.facts import NodeFacts
 
@@ -15,7 +16,7 @@ Outcome = Literal["acknowledged", "warned", "refused", "indeterminate"]
 WORDS = {"indeterminate": "unclear", "lost": "acknowledged, then lost"}
 """What people read, where that isn't what programs read."""
 KINDS: dict[str, type[Event]] = {}
-"""What a line of a history calls its event → the event; each class puts itself here."""
+"""What a line of a history calls its event → the event; ``define_event`` fills it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,14 +26,22 @@ class Event:
     kind: ClassVar[str]
     t: float
 
-    def __init_subclass__(cls) -> None:
-        """Register the event class under its ``kind``, so that recorded events can be parsed."""
-        KINDS[cls.kind] = cls
-
     def values(self) -> dict[str, Any]:
         """Return the event's values as JSON holds them."""
         kind: type = type(self)
         return {name: getattr(self, name) for name in _names(kind)}
+
+
+@dataclass_transform(frozen_default=True, field_specifiers=(field,))
+def define_event[E: Event](kind: str) -> Callable[[type[E]], type[E]]:
+    """Make an event's class a frozen dataclass, and register it under ``kind``, so that histories can be parsed."""
+
+    def define(cls: type[E]) -> type[E]:
+        cls.kind = kind
+        KINDS[kind] = defined = dataclass(frozen=True, slots=True)(cls)
+        return defined
+
+    return define
 
 
 @cache
@@ -40,15 +49,14 @@ def _names(kind: type) -> tuple[str, ...]:
     return tuple(member.name for member in fields(kind))
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("clock")
 class Clock(Event):
     """The host's wall clock (``wall``, in seconds since the epoch) at the monotonic time ``t``."""
 
-    kind: ClassVar[str] = "clock"
     wall: float
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("run-started")
 class RunStarted(Event):
     """The subject and the environment of the run. ``versions`` maps each program to its version.
 
@@ -57,7 +65,6 @@ class RunStarted(Event):
     With ``records_completion``, the run is incomplete unless its history has ``RunCompleted``.
     """
 
-    kind: ClassVar[str] = "run-started"
     lab: str
     profile: str
     provider: str
@@ -69,14 +76,12 @@ class RunStarted(Event):
     records_completion: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("run-completed")
 class RunCompleted(Event):
     """The run has done all its trials, or has used up its duration."""
 
-    kind: ClassVar[str] = "run-completed"
 
-
-@dataclass(frozen=True, slots=True)
+@define_event("campaign-planned")
 class CampaignPlanned(Event):
     """The campaign's parameters, and the trials derived from the parameters and the seed.
 
@@ -86,7 +91,6 @@ class CampaignPlanned(Event):
     ``workload`` are the transactions that were judged, as "kind:transactions a second:isolation"; empty: none.
     """
 
-    kind: ClassVar[str] = "campaign-planned"
     seed: int
     clusters: list[str]
     faults: list[str]
@@ -99,7 +103,7 @@ class CampaignPlanned(Event):
     workload: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("trial-started")
 class TrialStarted(Event):
     """A trial started on a healthy cluster. ``predicted`` maps each phase to its seconds, in order.
 
@@ -108,7 +112,6 @@ class TrialStarted(Event):
     every cluster promises). ``planned``: it is an operation, which prepares itself while everything is served.
     """
 
-    kind: ClassVar[str] = "trial-started"
     trial: int
     cluster: str
     instance: str
@@ -122,7 +125,7 @@ class TrialStarted(Event):
     planned: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("write")
 class Write(Event):
     """One write through the primary's VIP, scheduled for ``due``; ``t`` is when the outcome was known.
 
@@ -131,7 +134,6 @@ class Write(Event):
     never sent. ``indeterminate``: the statement was sent and its answer never came.
     """
 
-    kind: ClassVar[str] = "write"
     instance: str
     seq: int
     due: float
@@ -140,14 +142,13 @@ class Write(Event):
     error: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("writes-served")
 class WritesServed(Event):
     """All writes from ``first`` to ``last`` were acknowledged, each within ``longest_s``.
 
     It stands for as many ``write`` events; ``due`` is when the first was due, ``t`` when the last was answered.
     """
 
-    kind: ClassVar[str] = "writes-served"
     instance: str
     first: int
     last: int
@@ -155,7 +156,7 @@ class WritesServed(Event):
     longest_s: float
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("read")
 class Read(Event):
     """One read through a standby VIP; ``t`` is when the answer arrived or the read timed out.
 
@@ -165,7 +166,6 @@ class Read(Event):
     that are older than this number.
     """
 
-    kind: ClassVar[str] = "read"
     instance: str
     vip: str
     due: float
@@ -176,7 +176,7 @@ class Read(Event):
     connection: int | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("role-probe")
 class RoleProbe(Event):
     """Whether a node accepted writes, by a direct query between ``due`` and ``t``.
 
@@ -185,7 +185,6 @@ class RoleProbe(Event):
     that it writes or receives, if it was asked and may tell.
     """
 
-    kind: ClassVar[str] = "role-probe"
     instance: str
     node: str
     due: float
@@ -195,11 +194,10 @@ class RoleProbe(Event):
     timeline: int | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("streaming")
 class Streaming(Event):
     """A primary's standbys at ``due``: name → ``state/sync_state`` from pg_stat_replication."""
 
-    kind: ClassVar[str] = "streaming"
     instance: str
     node: str
     due: float
@@ -211,7 +209,7 @@ class Streaming(Event):
         return any(state.endswith(("/sync", "/quorum")) for state in self.standbys.values())
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("vip-holders")
 class VipHolders(Event):
     """The nodes that answered an ARP request for a VIP, sent at ``due``; ``t`` is the last answer (or ``due``).
 
@@ -219,74 +217,66 @@ class VipHolders(Event):
     must have answered a ping, too.
     """
 
-    kind: ClassVar[str] = "vip-holders"
     instance: str
     vip: str
     due: float
     nodes: list[str]
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("vip-announced")
 class VipAnnounced(Event):
     """A node announced a VIP by gratuitous ARP."""
 
-    kind: ClassVar[str] = "vip-announced"
     instance: str
     vip: str
     node: str
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("recorder-late")
 class RecorderLate(Event):
     """The heartbeat process was delayed: a beat scheduled for ``due`` started at ``t``."""
 
-    kind: ClassVar[str] = "recorder-late"
     what: str
     due: float
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("fault-injected")
 class FaultInjected(Event):
     """The fault took effect at ``t``."""
 
-    kind: ClassVar[str] = "fault-injected"
     trial: int
     fault: str
     target: str
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("fault-healed")
 class FaultHealed(Event):
     """The fault was healed at ``t``."""
 
-    kind: ClassVar[str] = "fault-healed"
     trial: int
     fault: str
     target: str
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("service-held")
 class ServiceHeld(Event):
     """The fault was held for ``seconds``, until ``t``, because the service cannot recover before the healing."""
 
-    kind: ClassVar[str] = "service-held"
     trial: int
     seconds: float
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("service-stable")
 class ServiceStable(Event):
     """Writes and fresh reads had resumed and were stable."""
 
-    kind: ClassVar[str] = "service-stable"
     trial: int
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("commits-counted")
 class CommitsCounted(Event):
     """The sequence numbers on the surviving primary, as closed ranges; ``up_to`` is the last number sent."""
 
-    kind: ClassVar[str] = "commits-counted"
     trial: int
     instance: str
     node: str
@@ -294,22 +284,20 @@ class CommitsCounted(Event):
     ranges: list[list[int]]
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("changes-captured")
 class ChangesCaptured(Event):
     """The beats that the consumer of a failover slot received, as closed ranges, and why its last read failed."""
 
-    kind: ClassVar[str] = "changes-captured"
     trial: int
     instance: str
     ranges: list[list[int]]
     problem: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("pinned-writes-counted")
 class PinnedWritesCounted(Event):
     """The commits that the old primary, ``node``, ``acknowledged`` at its own address, and how many are ``lost``."""
 
-    kind: ClassVar[str] = "pinned-writes-counted"
     trial: int
     instance: str
     node: str
@@ -317,11 +305,10 @@ class PinnedWritesCounted(Event):
     lost: int
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("cancelling-writes-counted")
 class CancellingWritesCounted(Event):
     """The cancelling client's ``cancelled`` commits, its ``acknowledged`` rows, and how many rows are ``lost``."""
 
-    kind: ClassVar[str] = "cancelling-writes-counted"
     trial: int
     instance: str
     cancelled: int
@@ -329,24 +316,22 @@ class CancellingWritesCounted(Event):
     lost: int
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("journal")
 class Journal(Event):
     """An entry of a node's journal, with its time on the host's clock. ``unit`` is the syslog identifier."""
 
-    kind: ClassVar[str] = "journal"
     node: str
     unit: str
     message: str
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("clocks-compared")
 class ClocksCompared(Event):
     """A node's clocks (``monotonic`` and ``wall``) at ``t``, accurate to ``error``; all in seconds.
 
     ``boot`` is the ID of its boot, as its journal has it; half the time that the answer took is the error.
     """
 
-    kind: ClassVar[str] = "clocks-compared"
     node: str
     boot: str
     monotonic: float
@@ -354,7 +339,7 @@ class ClocksCompared(Event):
     error: float
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("machine-stopped")
 class MachineStopped(Event):
     """A machine stopped at ``t``, according to its provider.
 
@@ -362,21 +347,19 @@ class MachineStopped(Event):
     ``frozen`` and ``thawed`` are when it was last frozen before, and when it went on, if it did (monotonic seconds).
     """
 
-    kind: ClassVar[str] = "machine-stopped"
     node: str
     reason: str
     frozen: float | None = None
     thawed: float | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("audited")
 class Audited(Event):
     """A node's state after the trial (``found``) and before the trial (``before``).
 
     ``power_log``: its machine's provider remembers when it stopped, so that no ``machine-stopped`` means no stop.
     """
 
-    kind: ClassVar[str] = "audited"
     trial: int
     node: str
     found: NodeFacts
@@ -388,27 +371,25 @@ class Audited(Event):
         return Event.values(self) | {"found": self.found.encoded(), "before": self.before.encoded()}
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("alarms-seen")
 class AlarmsSeen(Event):
     """The active ``alarms``, and all problems of the cluster and its services (``wrong``)."""
 
-    kind: ClassVar[str] = "alarms-seen"
     trial: int
     alarms: list[str]
     wrong: list[str]
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("log-waits")
 class LogWaits(Event):
     """The amount of an instance's unarchived WAL on a node (``waiting_bytes``)."""
 
-    kind: ClassVar[str] = "log-waits"
     instance: str
     node: str
     waiting_bytes: int
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("point-restored")
 class PointRestored(Event):
     """An instance was recovered on ``node`` to the time ``at`` (seconds since the epoch), in ``seconds``.
 
@@ -416,7 +397,6 @@ class PointRestored(Event):
     written later, and there all the same.
     """
 
-    kind: ClassVar[str] = "point-restored"
     instance: str
     node: str
     at: float
@@ -426,23 +406,21 @@ class PointRestored(Event):
     seconds: float
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("copies-lost")
 class CopiesLost(Event):
     """All data of an instance was lost at ``t``; commits older than ``archived_s`` must be in the archive."""
 
-    kind: ClassVar[str] = "copies-lost"
     instance: str
     archived_s: float
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("database-moved")
 class DatabaseMoved(Event):
     """A move of a database from ``instance`` to ``target`` ended; ``serving`` is now the active instance.
 
     Both had ``rows`` rows; ``differences`` names the tables that weren't equal. It was closed for ``gap_s`` seconds.
     """
 
-    kind: ClassVar[str] = "database-moved"
     instance: str
     target: str
     serving: str
@@ -451,7 +429,7 @@ class DatabaseMoved(Event):
     gap_s: float
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("load-served")
 class LoadServed(Event):
     """The numbers of the load's transactions between ``due`` and ``t``, by outcome.
 
@@ -459,7 +437,6 @@ class LoadServed(Event):
     when a transaction was due to the answer, and how many waited for so long.
     """
 
-    kind: ClassVar[str] = "load-served"
     instance: str
     due: float
     acknowledged: list[list[int]] = field(default_factory=list)
@@ -469,18 +446,17 @@ class LoadServed(Event):
     waits: list[list[float]] = field(default_factory=list)
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("load-counted")
 class LoadCounted(Event):
     """The load's transactions on the primary (``node``) after the load had ended, as closed ranges."""
 
-    kind: ClassVar[str] = "load-counted"
     trial: int
     instance: str
     node: str
     ranges: list[list[int]]
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("transactions-judged")
 class TransactionsJudged(Event):
     """The result of checking the workload's transactions against their isolation level.
 
@@ -491,7 +467,6 @@ class TransactionsJudged(Event):
     ones lacked a commit that was acknowledged before they began, at most ``stale_s`` before.
     """
 
-    kind: ClassVar[str] = "transactions-judged"
     trial: int
     instance: str
     file: str
@@ -508,60 +483,54 @@ class TransactionsJudged(Event):
     stale_s: float = 0.0
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("restore-started")
 class RestoreStarted(Event):
     """A restore of the node started, or the wait for its automatic rejoin."""
 
-    kind: ClassVar[str] = "restore-started"
     trial: int
     node: str
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("rejoin-awaited")
 class RejoinAwaited(Event):
     """The wait for a cluster that heals itself ended; ``problem`` is why it needed a command, or is empty."""
 
-    kind: ClassVar[str] = "rejoin-awaited"
     trial: int
     problem: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("healthy")
 class Healthy(Event):
     """The cluster was healthy again."""
 
-    kind: ClassVar[str] = "healthy"
     trial: int
     cluster: str
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("trial-ended")
 class TrialEnded(Event):
     """The trial ended; ``problem`` is the reason if the trial was aborted, and is otherwise empty.
 
     ``interrupted``: the campaign was cancelled during the trial.
     """
 
-    kind: ClassVar[str] = "trial-ended"
     trial: int
     problem: str = ""
     interrupted: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("evidence-kept")
 class EvidenceKept(Event):
     """The nodes' logs of a failed trial were saved in ``folder``, beside the history."""
 
-    kind: ClassVar[str] = "evidence-kept"
     trial: int
     folder: str
 
 
-@dataclass(frozen=True, slots=True)
+@define_event("rolled-back")
 class RolledBack(Event):
     """The cluster could not be repaired, so it was rolled back to ``snapshot`` and restarted."""
 
-    kind: ClassVar[str] = "rolled-back"
     trial: int
     cluster: str
     snapshot: str
