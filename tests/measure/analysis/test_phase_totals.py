@@ -1,7 +1,7 @@
 import pytest
 
 from tests.measure.analysis.forged import power_loss, renumber, standby_fault
-from tuchanka.measure.analysis.phases import COMPLETED_BY, PART_OF, PHASES, POINTS
+from tuchanka.measure.analysis.phases import COMPLETED_BY, PHASES, POINTS
 from tuchanka.measure.analysis.verdict import is_off, judge, sum_phases
 from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES as RULES
 from tuchanka.stacks.pacemaker.timing.derive import derive
@@ -9,11 +9,9 @@ from tuchanka.stacks.pacemaker.timing.predict import PHASES as OF_REACTION
 from tuchanka.topology.load import load
 
 
-def test_every_point_lies_in_a_phase_and_every_phase_ends_with_a_point() -> None:
-    assert set(PART_OF) < set(POINTS)
-    assert set(PART_OF.values()) == set(PHASES)
-    for phase, points in COMPLETED_BY.items():
-        assert {PART_OF[point] for point in points} == {phase}
+def test_every_phase_ends_with_a_point() -> None:
+    for points in COMPLETED_BY.values():
+        assert set() < set(points) <= set(POINTS)
 
 
 def test_what_is_predicted_is_what_is_measured() -> None:

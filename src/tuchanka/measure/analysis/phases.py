@@ -34,23 +34,6 @@ COMPLETED_BY: Mapping[str, tuple[str, ...]] = {
 }
 """Phase → the point with which it is over, or, where that isn't seen, the next one. A prediction has these phases."""
 
-PART_OF: Mapping[str, str] = {
-    journal.MONITOR: "detected",
-    journal.TOKEN_LOST: "detected",
-    journal.MEMBERSHIP: "quorum decided",
-    journal.VOTED: "quorum decided",
-    journal.FENCING_ASKED: "fenced",
-    journal.FENCING_DONE: "fenced",
-    journal.RECOVERED: "recovered",
-    journal.STOPPED: "promoted",
-    journal.STARTED: "promoted",
-    journal.PROMOTION_STARTED: "promoted",
-    journal.PROMOTION_DONE: "promoted",
-    journal.VIP_UP: "VIP up",
-    ANNOUNCED: FIRST_WRITE,
-    FIRST_WRITE: FIRST_WRITE,
-}
-"""Point → the phase that it lies in; what comes after the first write is in none."""
 
 PHASES: tuple[str, ...] = tuple(COMPLETED_BY)
 
