@@ -7,6 +7,7 @@ required if nothing was read through a standby VIP.
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Literal
 
 from tuchanka.measure.analysis.checks import CheckResult, Judgement, audit, drill, habits, safety, service
@@ -28,6 +29,8 @@ class Examiner:
     about: Literal["cluster", "instance"] = "cluster"
 
 
+_optional = partial(Examiner, always=False)
+_of_instance = partial(_optional, about="instance")
 EXAMINERS: tuple[Examiner, ...] = (
     Examiner("stable", "the service stays available after the recovery", service.stable),
     Examiner("recorder", "the heartbeat was recorded without gaps", service.watched),
@@ -38,59 +41,31 @@ EXAMINERS: tuple[Examiner, ...] = (
     Examiner("fencing", "a node that counts as fenced has stopped", safety.fenced_has_stopped),
     Examiner("bystanders", "only nodes that the fault hit are stopped", safety.bystanders),
     Examiner("VIPs", "no VIP is on two nodes", safety.vips),
-    Examiner("commits", "no acknowledged commit is lost", safety.commits_kept, always=False, about="instance"),
-    Examiner(
-        "one history",
-        "no two nodes acknowledge different histories",
-        safety.one_history,
-        always=False,
-        about="instance",
+    _of_instance("commits", "no acknowledged commit is lost", safety.commits_kept),
+    _of_instance("one history", "no two nodes acknowledge different histories", safety.one_history),
+    _of_instance(
+        "retries", "a client that cancels slow commits and retries them safely loses none", safety.check_retries
     ),
-    Examiner(
-        "retries",
-        "a client that cancels slow commits and retries them safely loses none",
-        safety.check_retries,
-        always=False,
-        about="instance",
-    ),
-    Examiner(
-        "changes",
-        "the consumer of a failover slot receives every row, and no row that is lost",
-        safety.check_changes,
-        always=False,
-        about="instance",
+    _of_instance(
+        "changes", "the consumer of a failover slot receives every row, and no row that is lost", safety.check_changes
     ),
     Examiner("commits in place", "no acknowledged commit is lost if the primary does not move", safety.kept_in_place),
     Examiner("refused commits", "no refused write is committed", safety.refused_is_gone),
-    Examiner("transactions", "transactions satisfy their isolation level", safety.isolated, always=False),
-    Examiner(
-        "reads stay", "no row that a client has read is lost", safety.reads_stay, always=False, about="instance"
-    ),
-    Examiner(
-        "reads in order", "reads on one connection never return older data", safety.reads_in_order, always=False
-    ),
+    _optional("transactions", "transactions satisfy their isolation level", safety.isolated),
+    _of_instance("reads stay", "no row that a client has read is lost", safety.reads_stay),
+    _optional("reads in order", "reads on one connection never return older data", safety.reads_in_order),
     Examiner("most advanced", "the promoted standby has at least as much WAL as any other", safety.most_advanced),
     Examiner("rows", "every server has the same rows", audit.rows),
     Examiner("checksums", "no page has a wrong checksum", audit.checksums),
-    Examiner(
-        habits.INVARIANTS,
-        "the invariant of each habit of the load holds",
-        habits.check_invariants,
-        always=False,
-        about="instance",
-    ),
-    Examiner(
-        habits.AMCHECK,
-        "pg_amcheck finds no corruption in the load's databases on any copy",
-        habits.check_amcheck,
-        always=False,
-        about="instance",
+    _of_instance(habits.INVARIANTS, "the invariant of each habit of the load holds", habits.check_invariants),
+    _of_instance(
+        habits.AMCHECK, "pg_amcheck finds no corruption in the load's databases on any copy", habits.check_amcheck
     ),
     Examiner("timelines", "all servers are on the primary's timeline, a descendant of the last", audit.timelines),
     Examiner("redundancy", "every standby streams again", service.redundant),
     Examiner("replication", "every standby has replayed the primary's WAL", audit.replication),
     Examiner("healthy", "the cluster is healthy after the repair", service.healthy),
-    Examiner("unattended", "the cluster becomes healthy without a command", service.check_unattended, always=False),
+    _optional("unattended", "the cluster becomes healthy without a command", service.check_unattended),
     Examiner("fail counts", "no fail count remains", audit.fail_counts),
     Examiner("constraints", "no constraint or setting is left behind", audit.settings),
     Examiner("scores", "the promotion scores match the roles", audit.scores),
@@ -98,32 +73,23 @@ EXAMINERS: tuple[Examiner, ...] = (
     Examiner("daemons", "no daemon was restarted on a node that the fault did not hit", audit.daemons),
     Examiner("quorum", "every node sees every vote", audit.quorum),
     Examiner("watchdog", "every watchdog is armed", audit.watchdog),
-    Examiner("alarms", "an alarm is active exactly when there is a problem", service.alarms, always=False),
-    Examiner("told", "an alarm is active while the fault lasts", service.told, always=False),
-    Examiner("unhindered", "no write is refused or delayed while the fault lasts", service.unhindered, always=False),
-    Examiner("waiting log", "unarchived WAL stays below its limit", audit.waiting_log, always=False),
-    Examiner("archive", "the archive is complete, or its gap is recorded", audit.archive, always=False),
-    Examiner(
-        "point in time",
-        "point-in-time recovery returns exactly the expected rows",
-        safety.point_in_time,
-        always=False,
-    ),
-    Examiner("lost log", "only commits that were not yet due for archiving are lost", safety.lost_log, always=False),
-    Examiner("move", "a moved database arrives complete", safety.move_arrived, always=False),
-    Examiner(
-        "move taken back", "a cutover that exceeds its budget is cancelled", safety.move_taken_back, always=False
-    ),
-    Examiner(
-        drill.APPLICATION, "the application recovers", drill.application_recovers, always=False, about="instance"
-    ),
-    Examiner(drill.HANGS, "no connection keeps waiting", drill.check_hangs, always=False, about="instance"),
-    Examiner(drill.TRAFFIC, "the application uses the database", drill.check_traffic, always=False, about="instance"),
-    Examiner(drill.SESSIONS, "channels and locks are restored", drill.check_sessions, always=False, about="instance"),
-    Examiner(drill.LAG, "a lagging standby fails no attempt", drill.check_lag, always=False, about="instance"),
-    Examiner(drill.KEYS, "each acknowledged key is stored once", drill.check_keys, always=False, about="instance"),
-    Examiner(drill.RTO, "no outage exceeds the RTO", drill.outage_within_objective, always=False, about="instance"),
-    Examiner(drill.RPO, "no loss exceeds the RPO", drill.loss_within_objective, always=False, about="instance"),
+    _optional("alarms", "an alarm is active exactly when there is a problem", service.alarms),
+    _optional("told", "an alarm is active while the fault lasts", service.told),
+    _optional("unhindered", "no write is refused or delayed while the fault lasts", service.unhindered),
+    _optional("waiting log", "unarchived WAL stays below its limit", audit.waiting_log),
+    _optional("archive", "the archive is complete, or its gap is recorded", audit.archive),
+    _optional("point in time", "point-in-time recovery returns exactly the expected rows", safety.point_in_time),
+    _optional("lost log", "only commits that were not yet due for archiving are lost", safety.lost_log),
+    _optional("move", "a moved database arrives complete", safety.move_arrived),
+    _optional("move taken back", "a cutover that exceeds its budget is cancelled", safety.move_taken_back),
+    _of_instance(drill.APPLICATION, "the application recovers", drill.application_recovers),
+    _of_instance(drill.HANGS, "no connection keeps waiting", drill.check_hangs),
+    _of_instance(drill.TRAFFIC, "the application uses the database", drill.check_traffic),
+    _of_instance(drill.SESSIONS, "channels and locks are restored", drill.check_sessions),
+    _of_instance(drill.LAG, "a lagging standby fails no attempt", drill.check_lag),
+    _of_instance(drill.KEYS, "each acknowledged key is stored once", drill.check_keys),
+    _of_instance(drill.RTO, "no outage exceeds the RTO", drill.outage_within_objective),
+    _of_instance(drill.RPO, "no loss exceeds the RPO", drill.loss_within_objective),
 )
 
 NO_END = "the end was not recorded"
