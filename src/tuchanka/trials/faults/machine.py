@@ -103,6 +103,7 @@ _make_clock_fault = partial(
 )
 
 
+_make_halt_fault = partial(Fault, family="machine", scope="node", returns=survives)
 FAULTS = (
     _make_clock_fault(
         name="clock-jump",
@@ -137,10 +138,8 @@ FAULTS = (
         )
         for name, way, ppm in (("clock-skew", "fast", PPM), ("clock-skew-slow", "slow", -PPM))
     ),
-    Fault(
+    _make_halt_fault(
         name="freeze-machine",
-        family="machine",
-        scope="node",
         needs=(Pause,),
         does="freezes a machine together with its watchdog, like a hypervisor pause; healing resumes the machine",
         expect="the node counts as fenced, and a standby is promoted; the old primary fences itself when it resumes",
@@ -148,14 +147,11 @@ FAULTS = (
         apply=pause,
         heal=resume,
         heal_rank=HealRank.RUNNING,
-        returns=survives,
         predicts="failover",
         exempt=("margin",),
     ),
-    Fault(
+    _make_halt_fault(
         name="kernel-panic",
-        family="machine",
-        scope="node",
         needs=(Panic, Power),
         does="causes a kernel panic, after which only the watchdog can reset the machine",
         expect="the watchdog resets the node before it counts as fenced; a standby is promoted",
@@ -163,13 +159,10 @@ FAULTS = (
         apply=panic,
         heal=boot,
         heal_rank=HealRank.BOOTED,
-        returns=survives,
         predicts="failover",
     ),
-    Fault(
+    _make_halt_fault(
         name="stall-machine",
-        family="machine",
-        scope="node",
         needs=(Stall,),
         does="freezes a machine while its watchdog keeps counting, like a stalled server with a hardware watchdog",
         expect="the watchdog resets the node before it counts as fenced; a standby is promoted",
@@ -177,6 +170,5 @@ FAULTS = (
         apply=stall,
         heal=end_stall,
         heal_rank=HealRank.RUNNING,
-        returns=survives,
     ),
 )

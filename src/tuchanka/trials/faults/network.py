@@ -337,6 +337,9 @@ async def give_addresses_back(target: Target) -> None:
                 await run_inside(node, "announce", *removed)
 
 
+_make_link_fault = partial(
+    Fault, family="network", scope="node", heal=reconnect, heal_rank=HealRank.NETWORK, gives_up="by vote"
+)
 FAULTS = (
     cut_fault(
         "cut-from-cluster",
@@ -367,18 +370,13 @@ FAULTS = (
         proves="PostgreSQL stays in service without the tie-breaking vote, as long as all nodes are running.",
         unfit=conditions.needs_witness,
     ),
-    Fault(
+    _make_link_fault(
         name="flapping-link",
-        family="network",
-        scope="node",
         needs=(Link,),
         does=f"disconnects a node's network link for {FLAP_S:g} s and reconnects it for {FLAP_S:g} s, {FLAPS} times",
         expect="clients are affected only while the link flaps, or there is exactly one failover",
         proves="A flapping network link causes neither repeated fencing nor two primaries.",
         apply=flap,
-        heal=reconnect,
-        heal_rank=HealRank.NETWORK,
-        gives_up="by vote",
         exempt=("daemons", "bystanders"),
     ),
     cut_fault(
@@ -401,18 +399,13 @@ FAULTS = (
         returns=survives_without_device,
         predicts="failover without device",
     ),
-    Fault(
+    _make_link_fault(
         name="latency",
-        family="network",
-        scope="node",
         needs=(Latency,),
         does=f"delays all packets to a node by {DELAY_MS} ms",
         expect="commits are slower, and there is no failover",
         proves="The cluster's timeouts tolerate high network latency.",
         apply=delay,
-        heal=reconnect,
-        heal_rank=HealRank.NETWORK,
-        gives_up="by vote",
     ),
     cut_fault(
         "network-outage",
@@ -495,19 +488,14 @@ FAULTS = (
         unfit=conditions.several_sites,
         unsettled=True,
     ),
-    Fault(
+    _make_link_fault(
         name="unlink",
-        family="network",
-        scope="node",
         needs=(Link,),
         does="disconnects a node's network link",
         expect="the isolated node loses quorum and resets itself; a standby is promoted after the fencing",
         proves="An isolated primary stops before the new primary accepts writes, and the trial measures the margin.",
         apply=unlink,
-        heal=reconnect,
-        heal_rank=HealRank.NETWORK,
         returns=survives,
         predicts="failover",
-        gives_up="by vote",
     ),
 )

@@ -6,6 +6,7 @@
 import asyncio
 import time
 from dataclasses import replace
+from functools import partial
 
 from tuchanka.base.waiting import together
 from tuchanka.machines.base import Machine, Power, make_ready
@@ -110,12 +111,11 @@ def starts_itself(target: Target) -> bool:
     return target.cluster is not None and (target.cluster.starts_itself)
 
 
+_make_fault = partial(Fault, family="power", needs=(Power,))
 FAULTS = (
-    Fault(
+    _make_fault(
         name="blackout",
-        family="power",
         scope="cluster",
-        needs=(Power,),
         does=f"cuts the power of all nodes and BMCs, the primary's {STALE_S:g} s later; the nodes boot one at a time",
         expect="the service is down until the cluster is started; the most advanced server then becomes the primary",
         proves="After a blackout, an outdated node never becomes the primary, whichever node boots first.",
@@ -124,11 +124,9 @@ FAULTS = (
         heal_rank=None,
         returns=waits_for_healing,
     ),
-    Fault(
+    _make_fault(
         name="full-blackout",
-        family="power",
         scope="cluster",
-        needs=(Power,),
         does="cuts the power of all nodes, their BMCs and the witness at once; all machines boot together",
         expect="the service is down until the cluster is started, which the nodes do with automatic rejoin",
         proves="The cluster starts with every guaranteed commit, although the witness has restarted too.",
@@ -139,11 +137,9 @@ FAULTS = (
         unfit=needs_witness,
         stops_witness=True,
     ),
-    Fault(
+    _make_fault(
         name="power-off",
-        family="power",
         scope="node",
-        needs=(Power,),
         does="takes a node's network link down and kills the machine, so that no connection is closed cleanly",
         expect="the cluster detects the loss, waits for the watchdog's timeout, and promotes a standby",
         proves="The trial measures the write outage and the lost commits of a power loss.",
@@ -153,11 +149,9 @@ FAULTS = (
         returns=survives,
         predicts="failover",
     ),
-    Fault(
+    _make_fault(
         name="reboots-in-turn",
-        family="power",
         scope="cluster",
-        needs=(Power,),
         does="reboots the standbys, and reboots the primary as soon as the standbys' machines respond",
         expect="with start_on_boot, the cluster starts once all nodes are back; otherwise it must be started by hand",
         proves=(
@@ -169,11 +163,9 @@ FAULTS = (
         heal_rank=None,
         returns=starts_itself,
     ),
-    Fault(
+    _make_fault(
         name="reset",
-        family="power",
         scope="node",
-        needs=(Power,),
         does="cuts a node's power, and powers the node on again immediately",
         expect="a standby is promoted as after a power loss; the rebooted node rejoins or waits for a restore",
         proves="A node that reboots during the failover does not disturb the failover.",
@@ -183,11 +175,9 @@ FAULTS = (
         returns=survives,
         predicts="failover",
     ),
-    Fault(
+    _make_fault(
         name="site-power-off",
-        family="power",
         scope="site",
-        needs=(Power,),
         does="cuts the power of a site's machines and their BMCs",
         expect="the other nodes wait for the watchdogs' timeout, and promote a standby",
         proves=(

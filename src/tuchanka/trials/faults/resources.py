@@ -154,69 +154,46 @@ async def exhaust_memory(target: Target) -> float:
     return await start_unit(UNITS[1], (), ("sh", "-c", EAT_MEMORY, "eat", size), target)
 
 
+_make_fault = partial(Fault, family="resources", scope="node", needs=NEEDS, heal=heal, heal_rank=HealRank.RESOURCES)
+_make_full_disk = partial(Fault, family="resources", scope="node", needs=NEEDS, heal=empty_disks, heal_rank=None)
 FAULTS = (
-    Fault(
+    _make_fault(
         name="cpu-starved",
-        family="resources",
-        scope="node",
-        needs=NEEDS,
         does="restricts a machine to one core, and starts 100 busy processes on that core",
         expect="the service is slow, or a monitor times out and the node is recovered or fenced",
         proves="An overloaded node causes neither repeated failovers nor an indefinite outage.",
         apply=partial(start_unit, UNITS[2], ("TasksMax=infinity",), ("python3", "-c", STARVE)),
-        heal=heal,
-        heal_rank=HealRank.RESOURCES,
     ),
-    Fault(
+    _make_full_disk(
         name="data-disk-full",
-        family="resources",
-        scope="node",
-        needs=NEEDS,
         does="fills the data disk completely",
         expect="the monitor's test write fails, and the primary moves to another node",
         proves="A primary that cannot write is replaced by a standby.",
         apply=partial(fill, "data"),
-        heal=empty_disks,
-        heal_rank=None,
         predicts="move",
         needs_command=True,
     ),
-    Fault(
+    _make_fault(
         name="fork-bomb",
-        family="resources",
-        scope="node",
-        needs=NEEDS,
         does="forks processes until the machine reaches its process limit",
         expect="the monitor cannot start and fails, and the node is fenced",
         proves="A node that responds but cannot start processes is fenced.",
         apply=partial(start_unit, UNITS[0], ("TasksMax=infinity", "Nice=19"), ("perl", "-e", FORK_BOMB)),
-        heal=heal,
-        heal_rank=HealRank.RESOURCES,
         predicts="failed stop",
     ),
-    Fault(
+    _make_fault(
         name="memory-exhausted",
-        family="resources",
-        scope="node",
-        needs=NEEDS,
         does="keeps all memory of a machine filled with files that belong to no process",
         expect="the OOM killer kills PostgreSQL or a cluster daemon; the node recovers or is fenced",
         proves="The cluster recovers or fails over, whichever process the OOM killer chooses.",
         apply=exhaust_memory,
-        heal=heal,
-        heal_rank=HealRank.RESOURCES,
     ),
-    Fault(
+    _make_full_disk(
         name="root-disk-full",
-        family="resources",
-        scope="node",
-        needs=NEEDS,
         does="fills the system disk completely",
         expect="clients are not affected, because PostgreSQL and the cluster software keep running",
         proves="PostgreSQL stays in service without space for logs and temporary files.",
         apply=partial(fill, "root"),
-        heal=empty_disks,
-        heal_rank=None,
         predicts="unnoticed",
     ),
 )

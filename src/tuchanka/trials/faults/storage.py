@@ -196,88 +196,66 @@ async def corrupt(target: Target) -> float:
     return min(moments)
 
 
+_make_data_fault = partial(Fault, family="storage", scope="node", needs=NEEDS, heal=heal, heal_rank=HealRank.DATA)
+_make_disk_fault = partial(Fault, family="storage", scope="node", heal_rank=HealRank.DISK)
 FAULTS = (
-    Fault(
+    _make_disk_fault(
         name="data-disk-hung",
-        family="storage",
-        scope="node",
         needs=(DiskHang,),
         does="blocks every write to the data disk without an error, like unresponsive storage",
         expect="the monitor's test write times out; PostgreSQL cannot be stopped, so the node is fenced",
         proves="Unresponsive storage is detected, although processes that wait for it cannot be killed.",
         apply=hang_disk,
         heal=release_disk,
-        heal_rank=HealRank.DISK,
         returns=survives,
         predicts="stuck stop",
         needs_command=True,
     ),
-    Fault(
+    _make_disk_fault(
         name="disk-errors",
-        family="storage",
-        scope="node",
         needs=(DiskFaults, *NEEDS),
         does="makes every access to the data disk fail with an I/O error (EIO), like a dead disk",
         expect="the primary cannot write WAL, exits and cannot restart; a standby is promoted",
         proves="A primary with a dead disk is replaced, and acknowledges no commit that it has not written.",
         apply=fail_disk,
         heal=heal_disks,
-        heal_rank=HealRank.DISK,
         returns=survives,
         needs_command=True,
     ),
-    Fault(
+    _make_disk_fault(
         name="disk-slow",
-        family="storage",
-        scope="node",
         needs=(DiskFaults, *NEEDS),
         does=f"adds {DELAY_MS} ms to every read, write and flush of the data disk",
         expect="commits are slower, and there is no failover",
         proves="The cluster's timeouts tolerate slow storage.",
         apply=slow_disk,
         heal=heal_disks,
-        heal_rank=HealRank.DISK,
     ),
-    Fault(
+    _make_data_fault(
         name="pgdata-lost",
-        family="storage",
-        scope="node",
-        needs=NEEDS,
         does="deletes the data directory while PostgreSQL is running",
         expect="the monitor's test write fails, and the primary moves to another node",
         proves="A primary without a data directory is replaced, and its node can be restored.",
         apply=partial(run_on_data, DELETE),
-        heal=heal,
-        heal_rank=HealRank.DATA,
         predicts="move",
         needs_command=True,
     ),
-    Fault(
+    _make_data_fault(
         name="pgdata-read-only",
-        family="storage",
-        scope="node",
-        needs=NEEDS,
         does="makes every file and directory in the data directory immutable",
         expect="PostgreSQL's writes and the monitor's test write fail, and the primary moves to another node",
         proves="Read-only storage is detected, even if the server can still answer queries.",
         # The first pass fails if a file vanishes under it. After that pass, no file can.
         apply=partial(run_on_data, '{ chattr -Rf +i "$@" || chattr -R +i "$@"; } && sync "$@"'),
-        heal=heal,
-        heal_rank=HealRank.DATA,
         predicts="move",
         needs_command=True,
     ),
-    Fault(
+    _make_data_fault(
         name=CORRUPTED,
-        family="storage",
-        scope="node",
-        needs=NEEDS,
         does="corrupts one page of a test table on disk, and reads that page",
         expect="the read fails with a checksum error, which PostgreSQL counts; other clients are not affected",
         proves="A corrupted page is not returned to clients, and causes no outage.",
         apply=corrupt,
-        heal=heal,
-        heal_rank=HealRank.DATA,
         predicts="unnoticed",
         exempt=("checksums",),
     ),

@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from functools import partial
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.runner import Runner
@@ -162,13 +163,10 @@ def a_pair(cluster: Cluster) -> str:
     return needs_standby(cluster) or ("" if len(cluster.nodes) == 2 else f"{cluster.name} has more than two nodes")
 
 
+_make_fault = partial(Fault, family="people", stack="pacemaker", scope="cluster", needs=NEEDS, promises=("told",))
 FAULTS = (
-    Fault(
+    _make_fault(
         name=SECOND_PRIMARY,
-        family="people",
-        stack="pacemaker",
-        scope="cluster",
-        needs=NEEDS,
         does="cuts the primary's power, starts the old primary by hand after the failover, and writes to it",
         expect="clients stay on the new primary; an alarm names the old primary, and a restore requires --force",
         proves=(
@@ -179,15 +177,10 @@ FAULTS = (
         heal_rank=HealRank.CLUSTER,
         unfit=needs_standby,
         exempt=("one primary", "margin"),
-        promises=("told",),
         needs_command=True,
     ),
-    Fault(
+    _make_fault(
         name=PROMOTED,
-        family="people",
-        stack="pacemaker",
-        scope="cluster",
-        needs=NEEDS,
         does="promotes a standby by hand (pg_promote) beside the running primary, and writes to that server",
         expect="clients stay on the primary; the promoted server is stopped, and an alarm reports a missing standby",
         proves="Promoting a standby by mistake loses no commit of the real primary.",
@@ -196,15 +189,10 @@ FAULTS = (
         heal_rank=HealRank.CLUSTER,
         unfit=needs_standby,
         exempt=("one primary", "margin"),
-        promises=("told",),
         needs_command=True,
     ),
-    Fault(
+    _make_fault(
         name="stale-primary",
-        family="people",
-        stack="pacemaker",
-        scope="cluster",
-        needs=NEEDS,
         does="cuts the power of the primary and later of the new primary, then starts only the first node",
         expect="the outdated server is not promoted; the service is down until the newer primary's node is back",
         proves="An outdated server is not promoted, even if it is the only running server.",
@@ -214,7 +202,6 @@ FAULTS = (
         returns=waits_for_healing,
         unfit=a_pair,
         gives_up="in turn",
-        promises=("told",),
     ),
     Fault(
         name="data-disk-replaced",
