@@ -36,11 +36,6 @@ def fenced_by_bmcs(cluster: Cluster) -> str:
     return "" if by_bmc else f"{cluster.name} is not fenced by BMCs of the lab"
 
 
-def fenced_by_one_of_two_bmcs(cluster: Cluster) -> str:
-    """Return why a fault that swaps two nodes' BMCs can't be tried on the cluster; empty if it can."""
-    return fenced_by_bmcs(cluster) or needs_standby(cluster)
-
-
 def fenced_by_watchdogs(cluster: Cluster) -> str:
     """Return why a fault of a watchdog can't be tried on the cluster; empty if watchdogs fence it."""
     return "" if cluster.fencing.watchdog else f"{cluster.name} does not use watchdogs"

@@ -67,9 +67,8 @@ async def slow_disk(target: Target) -> float:
 
 async def free_disk(target: Target) -> None:
     """Remove the write limit from the system disks of the target's machines."""
-    await together(
-        *(machine.free_system_disk() for machine in target.machines if isinstance(machine, SlowSystemDisk))
-    )
+    slowed = [machine for machine in target.machines if isinstance(machine, SlowSystemDisk)]
+    await together(*(machine.free_system_disk() for machine in slowed))
 
 
 async def nothing(target: Target) -> None:

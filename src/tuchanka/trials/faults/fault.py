@@ -55,10 +55,6 @@ class HealRank(IntEnum):
     CLUSTER = 10
 
 
-def drop_event(event: Event) -> None:
-    """Discard the event: the default recorder of a fault that is injected outside a trial, without a history."""
-
-
 @dataclass(frozen=True, slots=True)
 class Spot:
     """What a fault hits: ``name`` is that of a node, a site, a cluster, the witness or a machine for services.
@@ -74,7 +70,7 @@ class Spot:
     cluster: Cluster | None = None
     instance: Instance | None = None
     primary: str | None = None
-    record: Callable[[Event], None] = drop_event
+    record: Callable[[Event], None] = lambda _: None
     trial: int = 0
 
     @property

@@ -18,8 +18,8 @@ from tuchanka.topology.prediction import Reaction
 from tuchanka.topology.types import Cluster
 from tuchanka.trials.faults.conditions import (
     fenced_by_bmcs,
-    fenced_by_one_of_two_bmcs,
     fenced_by_watchdogs,
+    needs_standby,
     serves_without,
     several_sites,
     survives,
@@ -286,7 +286,7 @@ FAULTS = (
         ),
         returns=rest_serves,
         predicts=None,
-        unfit=fenced_by_one_of_two_bmcs,
+        unfit=lambda cluster: fenced_by_bmcs(cluster) or needs_standby(cluster),
     ),
     Fault(
         name="fence-race",

@@ -267,9 +267,8 @@ async def flap(target: Target) -> float:
 
 async def delay(target: Target) -> float:
     """Delay all packets to the target's machines by ``DELAY_MS``; return the monotonic time of the first."""
-    return min(
-        [await target.deployment.provider.network.delay(machine.name, DELAY_MS) for machine in target.machines]
-    )
+    network = target.deployment.provider.network
+    return min([await network.delay(machine.name, DELAY_MS) for machine in target.machines])
 
 
 # An address that two machines have
@@ -289,14 +288,10 @@ done
 
 def addresses(target: Target) -> list[str]:
     """Return the writers' VIPs of the target's instance; else those of its cluster, or of all with a witness."""
-    clusters = (
-        [target.cluster]
-        if target.cluster
-        else [cluster for cluster in target.deployment.topology.clusters if cluster.witness]
-    )
-    instances = (
-        [target.instance] if target.instance else [instance for cluster in clusters for instance in cluster.instances]
-    )
+    with_witness = [cluster for cluster in target.deployment.topology.clusters if cluster.witness]
+    clusters = [target.cluster] if target.cluster else with_witness
+    every = [instance for cluster in clusters for instance in cluster.instances]
+    instances = [target.instance] if target.instance else every
     return [str(vip.address) for instance in instances for vip in instance.vips if vip not in instance.standby_vips]
 
 
@@ -309,16 +304,8 @@ def needs_vips(cluster: Cluster) -> str:
 async def take_addresses(target: Target) -> float:
     """Cause an IP conflict: add the writers' VIPs to the witness, and announce them; return when it had them."""
     (witness,) = target.machines
-    await witness.run(
-        [
-            "sh",
-            "-ec",
-            TAKE,
-            "take",
-            str(find_client_subnet(target.deployment.topology, witness.name)),
-            *addresses(target),
-        ]
-    )
+    subnet = find_client_subnet(target.deployment.topology, witness.name)
+    await witness.run(["sh", "-ec", TAKE, "take", str(subnet), *addresses(target)])
     took = time.monotonic()
     await run_inside(witness, "announce", *addresses(target))
     return took

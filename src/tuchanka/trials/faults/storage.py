@@ -85,9 +85,7 @@ async def heal(target: Target) -> None:
     """Make data directories writable, drop the damaged table and end its alarm. Deleted data needs a restore."""
 
     async def on_machine(machine: Machine) -> None:
-        if not target.deployment.topology.is_node(machine.name):
-            return
-        if await machine.power_state() == "off":
+        if not target.deployment.topology.is_node(machine.name) or await machine.power_state() == "off":
             return
         await machine.wait_ready()  # a fault may have reset it
         for instance in list_instances(target, machine):

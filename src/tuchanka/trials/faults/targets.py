@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping
 from random import Random
-from typing import Literal
 
 from tuchanka.base.errors import DeploymentError, InputError, UnknownName
 from tuchanka.cluster.deployment.model import Lab
@@ -12,18 +11,9 @@ from tuchanka.topology.types import Cluster, Topology
 from tuchanka.trials.faults.fault import Fault, Scope, Target
 
 ROLES = ("primary", "standby", "random")
-Kind = Literal["node", "site", "cluster", "witness", "service"]
-# What may be named where a fault acts on a node, a site …: a site or a cluster is all its nodes.
-TAKES: Mapping[Scope, tuple[Kind, ...]] = {
-    "node": ("node", "witness", "service", "site", "cluster"),
-    "site": ("site",),
-    "cluster": ("cluster",),
-    "witness": ("witness",),
-    "service": ("service",),
-}
 
 
-def kind_of(topology: Topology, name: str) -> Kind:
+def kind_of(topology: Topology, name: str) -> Scope:
     """Return what ``name`` is: witness, service (machine), site, cluster or node; else raise ``UnknownName``."""
     sites = [site.name for site in topology.sites]
     clusters = [cluster.name for cluster in topology.clusters]
@@ -42,27 +32,26 @@ def kind_of(topology: Topology, name: str) -> Kind:
 
 
 def check_target(fault: Fault, topology: Topology, name: str) -> None:
-    """Refuse a target of the wrong kind.
+    """Refuse a target of the wrong kind. A fault of a node takes any kind: a site or a cluster is all its nodes.
 
     Raises:
         InputError: the fault acts on something else.
         UnknownName: the topology has nothing of that name.
     """
-    kind, takes = kind_of(topology, name), TAKES[fault.scope]
-    if kind not in takes and not (fault.scope == "service" and name in registry.machines_for(fault.name, topology)):
-        fitting = {
-            "node": [node.name for cluster in topology.clusters for node in cluster.nodes],
-            "site": [site.name for site in topology.sites],
-            "cluster": [cluster.name for cluster in topology.clusters],
-            "witness": [topology.witness.name] if topology.witness else [],
-            "service": list(registry.machines_for(fault.name, topology)),
-        }[fault.scope]
-        acts = {"witness": "the witness", "service": "a machine for services"}.get(fault.scope, f"a {fault.scope}")
-        raise InputError(
-            f"acts on {acts}, and {name} is a {kind}",
-            where=fault.name,
-            hint=f"choose from: {', '.join(fitting) or 'none'}",
-        )
+    kind = kind_of(topology, name)
+    if fault.scope in {"node", kind}:
+        return
+    hosts = registry.machines_for(fault.name, topology)
+    if fault.scope == "service" and name in hosts:
+        return
+    acts, fitting = {
+        "site": ("a site", [site.name for site in topology.sites]),
+        "cluster": ("a cluster", [cluster.name for cluster in topology.clusters]),
+        "witness": ("the witness", [topology.witness.name] if topology.witness else []),
+        "service": ("a machine for services", list(hosts)),
+    }[fault.scope]
+    hint = f"choose from: {', '.join(fitting) or 'none'}"
+    raise InputError(f"acts on {acts}, and {name} is a {kind}", where=fault.name, hint=hint)
 
 
 def unfit(fault: Fault, topology: Topology, cluster: Cluster) -> str:
@@ -171,13 +160,8 @@ def make_target(
                 cluster = lab.topology.cluster_of(name)
             case "cluster":
                 cluster = lab.topology.cluster(name)
-            case _:
-                pass
-    names = [
-        machine
-        for machine in machines_of(lab.topology, cluster, fault.scope if fault else "node", name)
-        if lab.made(machine)
-    ]
+    every = machines_of(lab.topology, cluster, fault.scope if fault else "node", name)
+    names = [machine for machine in every if lab.made(machine)]
     if not names:
         hint = "create it with 'tuchanka up'"
         raise DeploymentError("has not been created yet", where=name, hint=hint, code="not-created")

@@ -73,9 +73,8 @@ async def stop_and_start(target: Target) -> float:
     began = time.monotonic()
     for cluster in target.clusters:
         await up.stop_cluster(target.deployment, cluster, Silent())
-        await up.start_cluster(
-            target.deployment, cluster, await up.plan_start(target.deployment, cluster, Silent()), Silent()
-        )
+        plan = await up.plan_start(target.deployment, cluster, Silent())
+        await up.start_cluster(target.deployment, cluster, plan, Silent())
     return began
 
 
@@ -87,24 +86,16 @@ async def keep_hands_off(target: Target) -> float:
     return time.monotonic()
 
 
-async def restart(target: Target) -> float:
-    """Restart PostgreSQL on all nodes at once; return the monotonic time of the beginning."""
+async def restart(target: Target, *, rolling: bool = False) -> float:
+    """Restart PostgreSQL on all nodes, at once or ``rolling``; return the monotonic time of the beginning."""
     began = time.monotonic()
     for cluster in target.clusters:
         for instance in instances(target, cluster):
             mark(target.deployment, "restart", cluster.name)
-            await restarts.restart_instance(target.deployment, cluster, instance, Silent())
-        unmark(target.deployment, "restart", cluster.name)
-    return began
-
-
-async def restart_rolling(target: Target) -> float:
-    """Restart the standbys one by one, then switch over, then restart the old primary; returns when it began."""
-    began = time.monotonic()
-    for cluster in target.clusters:
-        for instance in instances(target, cluster):
-            mark(target.deployment, "restart", cluster.name)
-            await restarts.restart_rolling(target.deployment, cluster, instance, Silent(), measure=False)
+            if rolling:
+                await restarts.restart_rolling(target.deployment, cluster, instance, Silent(), measure=False)
+            else:
+                await restarts.restart_instance(target.deployment, cluster, instance, Silent())
         unmark(target.deployment, "restart", cluster.name)
     return began
 
@@ -204,7 +195,7 @@ FAULTS = (
     _make_operation(
         name="rolling-restart",
         scope="cluster",
-        apply=restart_rolling,
+        apply=partial(restart, rolling=True),
         does="restarts the standbys one at a time, switches over, and restarts the old primary",
         expect="all servers are restarted, and the write outage is that of one switchover",
         proves="A parameter or a minor version can be changed with the outage of one switchover.",

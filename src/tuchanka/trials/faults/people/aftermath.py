@@ -67,15 +67,13 @@ async def fail_over(target: Target, cluster: Cluster, instance: Instance) -> tup
         raise DeploymentError(f"{instance.name} has no primary", where=cluster.name, hint=hint, code="no-primary")
     await keep_out(target, old)
     await target.deployment.machine(old).power_off()
-    new: str | None = None
 
-    async def taken_over() -> bool:
-        nonlocal new
+    async def find_new() -> str | None:
         new = primary_of(await stack_of(cluster).read_roles(target.deployment, cluster, instance))
-        return new not in {None, old}
+        return None if new == old else new
 
-    await wait_until(taken_over, deadline_s=TAKEN_OVER_S, interval_s=0.5, what=f"a new primary of {instance.name}")
-    return old, str(new)
+    what = f"a new primary of {instance.name}"
+    return old, await wait_until(find_new, deadline_s=TAKEN_OVER_S, interval_s=0.5, what=what)
 
 
 async def start_second_primary(target: Target) -> float:

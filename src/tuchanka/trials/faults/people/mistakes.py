@@ -109,11 +109,9 @@ async def run_script(target: Target, node: str, instance: Instance, script: str)
 
 def _instances(target: Target, cluster: Cluster) -> tuple[Instance, ...]:
     """Return the instance that the trial measures, or else all instances of the cluster that have a standby."""
-    return (
-        (target.instance,)
-        if target.instance
-        else tuple(instance for instance in cluster.instances if len(instance.nodes) > 1)
-    )
+    if target.instance:
+        return (target.instance,)
+    return tuple(instance for instance in cluster.instances if len(instance.nodes) > 1)
 
 
 async def _apply(mistake: Mistake, target: Target, *, lose_primary: bool) -> float:
@@ -128,9 +126,8 @@ async def _apply(mistake: Mistake, target: Target, *, lose_primary: bool) -> flo
         for instance in _instances(target, cluster):
             moments.append(await _do(target, cluster, instance, mistake))
             if mistake.switches:
-                moments.append(
-                    (await switch_over(target.deployment, cluster, instance, Silent(), measure=False)).began
-                )
+                done = await switch_over(target.deployment, cluster, instance, Silent(), measure=False)
+                moments.append(done.began)
     return await power_off(target) if lose_primary else moments[-1] if mistake.switches else min(moments)
 
 

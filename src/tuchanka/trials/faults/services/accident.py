@@ -69,7 +69,8 @@ async def _delete_and_restore(target: Target, machine: Machine, instance: Instan
     The temporary server runs on ``machine``. Return the monotonic time of the deletion.
     """
     await wait_for_backup(target, machine, instance)
-    primary, aside = await primary_machine(target, machine, instance), _aside(machine, instance)
+    primary = await primary_machine(target, machine, instance)
+    aside = Aside(instance.name, instance.postgresql, machine.name, PORT, instance.paths.found)
     mark(target.deployment, NAME, machine.name)
     await ask(primary, instance, WRITE)
     begun = await _times(primary, instance, ROWS)
@@ -92,11 +93,6 @@ async def _times(machine: Machine, instance: Instance, sql: str) -> list[float]:
     """Run a query on the machine's copy of the instance, and return its values, which are Unix times."""
     _, answer = await ask(machine, instance, sql)
     return [float(line) for line in answer.split()]
-
-
-def _aside(machine: Machine, instance: Instance) -> Aside:
-    """Describe the temporary server on ``machine`` to which a trial recovers the instance by PITR."""
-    return Aside(instance.name, instance.postgresql, machine.name, PORT, instance.paths.found)
 
 
 async def forget(target: Target) -> None:
