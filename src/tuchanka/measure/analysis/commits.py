@@ -37,15 +37,13 @@ def commits(watched: Watched) -> Commits | None:
 
     acknowledged = seqs(watched, "acknowledged")
     batched = joined((batch.first, batch.last) for batch in watched.served)
-    after = ((count.up_to + 1, sys.maxsize),)
+    counted = ((-sys.maxsize, count.up_to),)
     return Commits(
         lost=numbers_in(find_lost((*batched, *to_ranges(acknowledged)), count.ranges, count.up_to)),
         warned_found=frozenset(seq for seq in seqs(watched, "warned") if has(count, seq)),
         indeterminate_found=frozenset(seq for seq in seqs(watched, "indeterminate") if has(count, seq)),
         refused_found=frozenset(seq for seq in seqs(watched, "refused") - acknowledged if has(count, seq)),
-        uncounted=sum(1 for seq in acknowledged if seq > count.up_to)
-        + length(batched)
-        - length(without(batched, after)),
+        uncounted=sum(seq > count.up_to for seq in acknowledged) + length(without(batched, counted)),
     )
 
 

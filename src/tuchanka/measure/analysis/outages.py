@@ -1,7 +1,6 @@
 """When writes and fresh reads were away, and when they came back. Pure."""
 
 import math
-from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import groupby, pairwise
@@ -178,10 +177,7 @@ def later_reads(trial: TrialRecord) -> tuple[Reads, ...]:
 
 def _by_vip(trial: TrialRecord, ours: list[Read]) -> dict[str, list[Read]]:
     """Group the test reads ``ours`` by standby VIP; each VIP of the trial gets a list, which may be empty."""
-    grouped: dict[str, list[Read]] = defaultdict(list)
-    for read in ours:
-        grouped[read.vip].append(read)
-    return {vip: grouped[vip] for vip in trial.vips}
+    return {vip: [read for read in ours if read.vip == vip] for vip in trial.vips}
 
 
 def is_fresh(read: Read) -> bool:

@@ -66,18 +66,12 @@ def shares(interruptions: Iterable[Interruption]) -> tuple[Share, ...]:
     groups = []
     for kind in KINDS:
         for least, most in pairwise(EDGES):
-            group = [
-                interruption
-                for interruption in every
-                if interruption.kind == kind and least <= interruption.seconds < most
-            ]
+            group = [one for one in every if one.kind == kind and least <= one.seconds < most]
             if group:
-                reacted = sum(1 for interruption in group if interruption.reacted)
-                downtimes = [interruption.away for interruption in group if interruption.away is not None]
-                median_downtime = round(median(downtimes), 2) if downtimes else None
-                groups.append(
-                    Share(kind, least, most, len(group), reacted, *wilson(reacted, len(group)), median_downtime)
-                )
+                reacted = sum(one.reacted for one in group)
+                downtimes = [one.away for one in group if one.away is not None]
+                away = round(median(downtimes), 2) if downtimes else None
+                groups.append(Share(kind, least, most, len(group), reacted, *wilson(reacted, len(group)), away))
     return tuple(groups)
 
 

@@ -204,12 +204,8 @@ def measure_leads(watched: Watched, handover: Handover, hit: Collection[str]) ->
     """
 
     def asked(probe: RoleProbe) -> bool:
-        return (
-            probe.role == "standby"
-            and probe.lsn is not None
-            and handover.since < probe.due
-            and probe.t <= handover.at
-        )
+        is_between = handover.since < probe.due and probe.t <= handover.at
+        return is_between and probe.role == "standby" and probe.lsn is not None
 
     of_new = [answer for answer in watched.probes if answer.node == handover.new and asked(answer)]
     if not of_new:

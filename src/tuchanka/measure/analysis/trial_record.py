@@ -202,19 +202,16 @@ class _Beats:
 
     def during[E: Event](self, kind: type[E], instance: str, begin: float, end: float) -> list[E]:
         """Return the events of a kind that were due from ``begin`` to ``end``, of this instance or of none."""
-        both = (self._sorted.get((kind, name), []) for name in (instance, None))
-        return [event for events in both for event in _between(events, begin, end) if isinstance(event, kind)]
+        found = []
+        for events in (self._sorted.get((kind, name), []) for name in (instance, None)):
+            found += events[bisect_left(events, begin, key=_due) : bisect_right(events, end, key=_due)]
+        return [event for event in found if isinstance(event, kind)]
 
 
 def _due(event: Event) -> float:
     """Return when an event was scheduled, or else when it happened."""
     due: float = getattr(event, "due", event.t)
     return due
-
-
-def _between(events: list[Event], begin: float, end: float) -> list[Event]:
-    """Return those of the sorted events that were due from ``begin`` to ``end``, inclusive."""
-    return events[bisect_left(events, begin, key=_due) : bisect_right(events, end, key=_due)]
 
 
 def _record(every: _Beats, numbered: list[Event], losses: tuple[Loss, ...] | None) -> TrialRecord:

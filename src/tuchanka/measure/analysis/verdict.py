@@ -350,10 +350,8 @@ def _commits(own: Watched) -> CommitFigures:
 
 def _safety(trial: TrialRecord) -> Safety:
     """Return how close the trial came to split brain: seconds with two primaries or a shared VIP, least margin."""
-    closest = None
-    if trial.injected is not None:
-        moved = handovers(trial.probes, trial.stops, trial.injected)
-        closest = min(moved, key=lambda one: one.margin_s, default=None)
+    moved = () if trial.injected is None else handovers(trial.probes, trial.stops, trial.injected)
+    closest = min(moved, key=lambda one: one.margin_s, default=None)
     shared = shared_s(tuple(holder for one in trial.watched for holder in one.holders))
     return Safety(
         dual_primary_s=dual_primary_s(trial.probes),

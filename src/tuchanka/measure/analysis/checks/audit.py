@@ -16,8 +16,6 @@ from tuchanka.measure.events.kinds import Audited
 SLACK_BYTES = 2 * 16 << 20
 NOT_INSPECTED = "the nodes were not inspected after the trial"
 Nodes = Mapping[str, NodeFacts]
-# (instance, node → its copy)
-Copies = tuple[str, dict[str, CopyFacts]]
 
 
 def _after(trial: TrialRecord) -> dict[str, NodeFacts]:
@@ -34,14 +32,12 @@ def _unknown(nodes: Nodes, key: str) -> Iterator[str]:
     """Yield a message for each node that did not report the ``NodeFacts`` field ``key``, or for having no nodes."""
     if not nodes:
         yield NOT_INSPECTED
-    yield from (
-        f"{node} did not report its {key.replace('_', ' ')}"
-        for node, facts in nodes.items()
-        if getattr(facts, key) is None
-    )
+    for node, facts in nodes.items():
+        if getattr(facts, key) is None:
+            yield f"{node} did not report its {key.replace('_', ' ')}"
 
 
-def _copies(nodes: Nodes) -> Iterator[Copies]:
+def _copies(nodes: Nodes) -> Iterator[tuple[str, dict[str, CopyFacts]]]:
     """Regroup the nodes' facts by instance: yield each instance's name, with node → the facts of its server there."""
     by_instance: dict[str, dict[str, CopyFacts]] = {}
     for node, facts in nodes.items():
@@ -247,9 +243,8 @@ def waiting_log(trial: TrialRecord) -> Judgement:
     nodes, harm, notes = _after(trial), [], []
     sampled: dict[tuple[str, str], int] = {}
     for sample in chain(*(watched.waiting for watched in trial.watched)):
-        sampled[sample.instance, sample.node] = max(
-            sample.waiting_bytes, sampled.get((sample.instance, sample.node), 0)
-        )
+        place = sample.instance, sample.node
+        sampled[place] = max(sample.waiting_bytes, sampled.get(place, 0))
     for node, facts in nodes.items():
         for name, copy in facts.copies.items():
             if copy.archive is None or copy.archive.limit_bytes is None:

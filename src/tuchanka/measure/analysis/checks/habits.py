@@ -32,10 +32,8 @@ def judge_habits(trial: TrialRecord) -> tuple[HabitResult, ...]:
         _judge_habit(name, invariant, checked.get(name), keeps_commits="commits" in trial.started.promises)
         for name, invariant in sorted(chosen.habits.items())
     ]
-    return (
-        *results,
-        *(HabitResult(name, "", "left out", why) for name, why in sorted(chosen.left_out.items())),
-    )
+    results += [HabitResult(name, "", "left out", why) for name, why in sorted(chosen.left_out.items())]
+    return tuple(results)
 
 
 def _judge_habit(name: str, invariant: str, event: InvariantChecked | None, *, keeps_commits: bool) -> HabitResult:

@@ -52,9 +52,8 @@ def margin(trial: TrialRecord) -> Judgement:
             unknown.append(f"the roles in {watched.instance} were not probed")
         changes = handovers(watched.probes, trial.stops, trial.injected or 0.0)
         if any(change.least_s is None for change in changes):
-            changes = handovers(
-                watched.probes, (*trial.stops, *_server_ends(trial, watched.instance)), trial.injected or 0.0
-            )
+            stops = (*trial.stops, *_server_ends(trial, watched.instance))
+            changes = handovers(watched.probes, stops, trial.injected or 0.0)
         for change in changes:
             label = f"{watched.instance} from {change.old} to {change.new}"
             if change.margin_s < 0:
@@ -198,15 +197,8 @@ def reads_stay(trial: TrialRecord) -> Judgement:
     """Check that each test row that a reader saw, acknowledged or not, is still on the primary after the trial."""
     watched = trial.own
     if not watched.counted:
-        return judged(
-            [],
-            [
-                (
-                    f"the commits of {watched.instance} were never counted, "
-                    "so it is unknown whether rows that were read still exist"
-                )
-            ],
-        )
+        uncounted = f"the commits of {watched.instance} were never counted"
+        return judged([], [f"{uncounted}, so it is unknown whether rows that were read still exist"])
     if not any(read.ok for read in watched.reads):
         return judged([], [f"nothing of {watched.instance} was read"])
     count = watched.counted[-1]
@@ -290,19 +282,12 @@ def _counted(trial: TrialRecord, fencings: tuple[Fencing, ...]) -> Iterator[tupl
     """Yield each node's first successful fencing between the fault and its healing, with the time when it ended.
 
     A fencing that a node ran against itself is left out, because no other node relied on it.
-
-    One that a node did to itself is none that another relied on.
     """
     until, targets = trial.end if trial.healed is None else trial.healed, set[str]()
     for fencing in sorted(fencings, key=lambda each: each.ended or 0.0):
-        within = fencing.ended is not None and (trial.injected or 0.0) <= fencing.ended <= until
-        if (
-            fencing.ended is not None
-            and within
-            and fencing.well
-            and not fencing.itself
-            and fencing.target not in targets
-        ):
+        if fencing.ended is None or not (trial.injected or 0.0) <= fencing.ended <= until:
+            continue
+        if fencing.well and not fencing.itself and fencing.target not in targets:
             targets.add(fencing.target)
             yield fencing, fencing.ended
 

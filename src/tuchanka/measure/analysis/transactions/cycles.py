@@ -6,7 +6,7 @@ a component its sort is looked for, and the shortest example, for a limited time
 
 from array import array
 from collections import defaultdict, deque
-from collections.abc import Hashable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from tuchanka.measure.analysis.transactions.dependencies import Anomaly, Dependencies, Kind
@@ -103,25 +103,16 @@ def _next(part: Graph, node: Node, sort: Sort, kinds: frozenset[Kind]) -> Iterat
 
 def _knots(part: Graph, sort: Sort, kinds: frozenset[Kind]) -> list[list[Node]]:
     """Return the nodes from which ways of this sort lead back."""
-    seen = dict.fromkeys((node, False) for node in part)
-    queue = deque(seen)
-    edges: list[tuple[Node, Node]] = []
-    while queue:
-        node = queue.popleft()
+    nodes: list[Node] = [(node, False) for node in part]
+    numbers = {node: number for number, node in enumerate(nodes)}
+    edges: list[tuple[int, int]] = []
+    for number, node in enumerate(nodes):  # the list grows by each node that is reached
         for other in _next(part, node, sort, kinds):
-            edges.append((node, other))
-            if other not in seen:
-                seen[other] = None
-                queue.append(other)
-    return _components(seen, edges)
-
-
-def _components[T: Hashable](nodes: Iterable[T], edges: Iterable[tuple[T, T]]) -> list[list[T]]:
-    """Return the strongly connected components of more than one node."""
-    names = list(nodes)
-    numbers = {name: number for number, name in enumerate(names)}
-    numbered = ((numbers[source], numbers[target]) for source, target in edges)
-    return [[names[node] for node in found] for found in find_components(len(names), numbered)]
+            if other not in numbers:
+                numbers[other] = len(nodes)
+                nodes.append(other)
+            edges.append((number, numbers[other]))
+    return [[nodes[number] for number in found] for found in find_components(len(nodes), edges)]
 
 
 def find_components(nodes: int, edges: Iterable[tuple[int, int]]) -> list[list[int]]:

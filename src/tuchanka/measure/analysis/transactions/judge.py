@@ -130,9 +130,8 @@ class Judge:
         anomalies = [*self.plain, *cycles(self.graph, len(self.history.transactions), promise.kinds)]
         broken = [one for one in anomalies if one.name.removesuffix("-realtime") in promise.forbids]
         times = Counter(one.name for one in broken)
-        examples = {
-            one.name: one for one in sorted(broken, key=lambda one: (bool(one.cast), -len(one.cast)))
-        }  # the last one of each name stays
+        longest_first = sorted(broken, key=lambda one: (bool(one.cast), -len(one.cast)))
+        examples = {one.name: one for one in longest_first}  # the last one of each name stays
         worst = list(ANOMALIES)
         names = sorted(times, key=lambda name: (worst.index(name.removesuffix("-realtime")), name))
         return [Found(times[name], shorten(self.history, examples[name])) for name in names]

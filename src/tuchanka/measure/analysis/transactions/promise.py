@@ -84,7 +84,8 @@ def judge(history: History, isolation: str, *, keeps_all: bool, standbys_too: bo
                 if (standbys_too if rest.transactions[reader].on_standby else keeps_all)
             ]
         )
-    return Promised(model, found, asked, _told(history, lost), len(misled), _standbys(rest, stale))
+    acknowledged = sum(history.transactions[number].outcome == "ok" for number in lost)
+    return Promised(model, found, asked, acknowledged, len(misled), _standbys(rest, stale))
 
 
 def _as_found(alike: list[Anomaly]) -> tuple[Found, ...]:
@@ -102,10 +103,6 @@ def _undone(history: History, key: Hashable, element: Hashable) -> bool:
     """Whether that was never committed: no failover took it back, and no transaction may ever have seen it."""
     writer = history.writers.get(key, {}).get(element)
     return writer is None or history.transactions[writer].outcome == "fail"
-
-
-def _told(history: History, numbers: frozenset[int]) -> int:
-    return sum(1 for number in numbers if history.transactions[number].outcome == "ok")
 
 
 def taken_back(history: History) -> tuple[frozenset[int], frozenset[int]]:
