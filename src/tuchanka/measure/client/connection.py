@@ -11,13 +11,13 @@ import re
 import select
 import socket
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from ipaddress import ip_address
 from itertools import count
 from types import TracebackType
-from typing import Any, Literal
+from typing import Literal
 
 from psycopg import OperationalError, pq
 from psycopg.conninfo import make_conninfo
@@ -136,44 +136,38 @@ async def addresses_of(attempt: Attempt) -> list[str]:
     """Return a host's IP addresses, never cached, or a failover by DNS would not be seen; [""] for a socket."""
     if attempt.address or not attempt.host or attempt.host.startswith(("/", "@")):
         return [attempt.address]
-    try:
+    with suppress(ValueError):  # it is a name
         return [str(ip_address(attempt.host))]
-    except ValueError:
-        pass
     key = asyncio.get_running_loop(), attempt.host, attempt.port
     if key not in _LOOKUPS:  # those who ask while an answer is awaited, share it
-        _LOOKUPS[key] = _on_thread(lambda: _look_up(attempt))
+        _LOOKUPS[key] = _look_up(attempt.host)
         _LOOKUPS[key].add_done_callback(lambda _: _LOOKUPS.pop(key))
     return await asyncio.shield(_LOOKUPS[key])
 
 
-def _look_up(attempt: Attempt) -> list[str]:
-    """Resolve the host's name to its distinct IP addresses; this blocks."""
-    entries = socket.getaddrinfo(attempt.host, None, type=socket.SOCK_STREAM)
-    return list(dict.fromkeys(str(entry[4][0]) for entry in entries))
-
-
-def _on_thread(work: Callable[[], Any]) -> asyncio.Future[Any]:
-    """Do the work on a daemon thread, which doesn't delay the program's exit."""
+def _look_up(host: str) -> asyncio.Future[list[str]]:
+    """Resolve a name to its distinct IP addresses on a daemon thread, which doesn't delay the program's exit."""
     loop = asyncio.get_running_loop()
-    future: asyncio.Future[Any] = loop.create_future()
+    future: asyncio.Future[list[str]] = loop.create_future()
 
-    def settle(result: Any, error: BaseException | None) -> None:
+    def settle(result: list[str] | Exception) -> None:
         if future.cancelled():
             return
-        if error is None:
-            future.set_result(result)
-        else:
-            future.set_exception(error)
+        if isinstance(result, Exception):
+            future.set_exception(result)
             future.exception()  # the caller may have stopped waiting
+        else:
+            future.set_result(result)
 
     def run() -> None:
+        result: list[str] | Exception
         try:
-            outcome: tuple[Any, BaseException | None] = (work(), None)
+            entries = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+            result = list(dict.fromkeys(str(entry[4][0]) for entry in entries))
         except (OSError, UnicodeError) as error:
-            outcome = (None, error)
+            result = error
         with suppress(RuntimeError):  # the loop has ended, so the result isn't needed
-            loop.call_soon_threadsafe(settle, *outcome)
+            loop.call_soon_threadsafe(settle, result)
 
     threading.Thread(target=run, name="look-up", daemon=True).start()
     return future
@@ -204,10 +198,8 @@ class Connection:
             self._last_words = _text(notice.error_field(pq.DiagnosticField.MESSAGE_PRIMARY)) or ""
         function = _text(notice.error_field(pq.DiagnosticField.SOURCE_FUNCTION))
         if severity == b"WARNING" and of_commit(function):
-            parts = (
-                notice.error_field(key)
-                for key in (pq.DiagnosticField.MESSAGE_PRIMARY, pq.DiagnosticField.MESSAGE_DETAIL)
-            )
+            keys = pq.DiagnosticField.MESSAGE_PRIMARY, pq.DiagnosticField.MESSAGE_DETAIL
+            parts = map(notice.error_field, keys)
             self._warnings.append(" ".join(part.decode(errors="replace") for part in parts if part))
 
     async def ask(self, statement: str, deadline: Deadline) -> Answer:
@@ -419,6 +411,5 @@ def _line(told: str) -> str:
     """Return the most useful line of libpq's error text ``told``, shortened: the server's message, or the first."""
     told = told.removeprefix("consuming input failed: ")
     lines = [_PREFIX.sub("", line.strip()) for line in told.splitlines() if line.strip()]
-    return next((line for line in lines if _SERVER_SAID.match(line)), lines[0] if lines else "the connection broke")[
-        :WORDS
-    ]
+    first = lines[0] if lines else "the connection broke"
+    return next(filter(_SERVER_SAID.match, lines), first)[:WORDS]

@@ -84,9 +84,7 @@ class Target:
                 "a host has an @ in its name", where="the connection string", hint="encode an @ in a password as %40"
             )
         seconds = values.get("connect_timeout", "0")
-        if re.fullmatch(r"[0-9]{1,9}", seconds) and int(seconds):
-            return cls(conninfo, values, float(seconds))
-        return cls(conninfo, values)
+        return cls(conninfo, values, float(seconds) if re.fullmatch(r"[0-9]{1,9}", seconds) else 0.0)
 
     @classmethod
     def plain(cls, address: str, port: int, **account: str) -> Target:
@@ -129,15 +127,11 @@ class Target:
         names, addresses = (self.options.get(key, "").split(",") for key in ("host", "hostaddr"))
         ports = self.options.get("port", "").split(",")
         number = len(addresses) if self.options.get("hostaddr") else len(names)
-        parts = (_each(part, number) for part in (names, addresses, ports))
-        every = [Attempt(host, address, port, wanted) for host, address, port in zip(*parts, strict=True)]
+        every = list(zip(*(_each(part, number) for part in (names, addresses, ports)), strict=True))
         if self.options.get("load_balance_hosts") == "random":
             random.shuffle(every)
-        if wanted == "prefer-standby":
-            yield from (Attempt(attempt.host, attempt.address, attempt.port, "standby") for attempt in every)
-            yield from (Attempt(attempt.host, attempt.address, attempt.port, "any") for attempt in every)
-        else:
-            yield from every
+        for attributes in ("standby", "any") if wanted == "prefer-standby" else (wanted,):
+            yield from (Attempt(host, address, port, attributes) for host, address, port in every)
 
     def each(self) -> tuple[tuple[str, Target], ...]:
         """Return "host:port" and a target for each host, whatever its role; empty if there is only one host."""

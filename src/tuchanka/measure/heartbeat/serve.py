@@ -54,11 +54,9 @@ def watch_for_end(descriptor: int, ended: Callable[[], None]) -> None:
     """Call ``ended``, on a thread of its own, when ``descriptor`` is at its end."""
 
     def watch() -> None:
-        try:
+        with contextlib.suppress(OSError):
             while os.read(descriptor, 4096):
                 pass
-        except OSError:
-            pass
         ended()
 
     threading.Thread(target=watch, name="end-of-input", daemon=True).start()

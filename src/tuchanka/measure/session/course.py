@@ -4,6 +4,7 @@ import math
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
+from itertools import groupby
 
 from tuchanka.measure.analysis.beats import Ledger, OpenBeats
 from tuchanka.measure.analysis.commits import find_percentile
@@ -224,13 +225,9 @@ class Thinner:
 
     def _fold(self) -> None:
         """Record the buffered successful writes as one summary event for each run of consecutive numbers."""
-        run: list[Write] = []
-        for write in [*sorted(self._calm, key=lambda one: one.seq), None]:
-            if run and (write is None or write.seq != run[-1].seq + 1):
-                self._keep(_served(run))
-                run = []
-            if write:
-                run.append(write)
+        calm = sorted(self._calm, key=lambda write: write.seq)
+        for _, run in groupby(enumerate(calm), key=lambda pair: pair[1].seq - pair[0]):
+            self._keep(_served([write for _, write in run]))
         self._calm.clear()
 
 

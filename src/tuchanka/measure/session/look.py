@@ -98,21 +98,14 @@ class Visit:
     def lost(self, error: Unreachable) -> None:
         """Close the connection, and replace what is known about the server with the reason why it is unreachable."""
         self.close()
-        self.seen = Seen(
-            self.seen.name,
-            self.seen.address,
-            self.seen.apart,
-            error.what,
-            refused=error.by_server,
-            silent=not error.closed,
-        )
+        seen = Seen(self.seen.name, self.seen.address, self.seen.apart)
+        self.seen = replace(seen, error=error.what, refused=error.by_server, silent=not error.closed)
 
 
 async def look(nodes: Sequence[tuple[str, Target]]) -> Readiness:
     """Connect to every address of the (name, target) ``nodes``, and return whether each standby could take over."""
-    return await examine(
-        [visit for some in await asyncio.gather(*(_ways(*node) for node in nodes)) for visit in some]
-    )
+    ways = await asyncio.gather(*(_ways(*node) for node in nodes))
+    return await examine([visit for visits in ways for visit in visits])
 
 
 async def examine(visits: Sequence[Visit], instance: Instance | None = None) -> Readiness:

@@ -75,9 +75,9 @@ class Readiness:
     primaries: tuple[str, ...]
     standbys: tuple[Standby, ...]
     unseen: tuple[str, ...]
-    problems: tuple[Finding, ...] = field(default=())
-    primary_reasons: tuple[Finding, ...] = field(default=())
-    primary_unknown: tuple[Finding, ...] = field(default=())
+    problems: tuple[Finding, ...] = ()
+    primary_reasons: tuple[Finding, ...] = ()
+    primary_unknown: tuple[Finding, ...] = ()
     also: Mapping[str, Sequence[str]] = field(default_factory=dict)
     warnings: tuple[Finding, ...] = ()
     crash_recovery: tuple[CrashRecovery, ...] = ()
@@ -130,11 +130,8 @@ def judge(seen: Sequence[Seen], instance: Instance | None = None) -> Readiness:
             unqueried.remove(row)
             standbys.append(replace(_judge_by_sender(row, primary), name=server.name))
         else:
-            standbys.append(
-                _judge_standby(
-                    server, _find_primary(server, primaries), fed, alone=len(primaries) == 1, is_pair=is_pair
-                )
-            )
+            own_primary = _find_primary(server, primaries)
+            standbys.append(_judge_standby(server, own_primary, fed, alone=primary is not None, is_pair=is_pair))
     standbys += [_judge_by_sender(server, primary) for server in unqueried if server.source.monitor or not others]
     risks = _find_risks(unique, instance)
     readiness = Readiness(
@@ -278,20 +275,13 @@ def _judge_by_sender(fed: Fed, primary: Seen | None) -> Standby:
     """Judge a standby that was not queried itself, by its row in its sender's pg_stat_replication."""
     state, replayed = fed.row["state"], fed.row["replayed"]
     if not fed.source.monitor:
-        doubt = Finding(
-            "not-streaming",
-            "only the primary was queried, and it does not show this standby's state",
-            fed.source.granted(),
-        )
-        return Standby(fed.name, (), asked=False, unknown=(doubt,))
+        says = "only the primary was queried, and it does not show this standby's state"
+        return Standby(fed.name, (), asked=False, unknown=(Finding("not-streaming", says, fed.source.granted()),))
     marked = primary.marked if primary else None
     reasons = []
     if state != "streaming":
-        reasons.append(
-            Finding(
-                "not-streaming", f"is in state {state!r} according to the primary", "wait, or check the standby's log"
-            )
-        )
+        says = f"is in state {state!r} according to the primary"
+        reasons.append(Finding("not-streaming", says, "wait, or check the standby's log"))
     elif marked is not None and replayed <= marked:
         reasons.append(_report_replay_lag(marked - replayed))
     behind = None if marked is None else max(0, marked - replayed)
@@ -301,11 +291,8 @@ def _judge_by_sender(fed: Fed, primary: Seen | None) -> Standby:
 
 def _report_replay_lag(lag_bytes: int, hint_suffix: str = "") -> Finding:
     """Return the finding for a standby that has received WAL, but has not replayed it."""
-    return Finding(
-        "behind",
-        f"has {size(lag_bytes)} of the primary's WAL left to replay",
-        f"wait, or find the cause{hint_suffix}",
-    )
+    says = f"has {size(lag_bytes)} of the primary's WAL left to replay"
+    return Finding("behind", says, f"wait, or find the cause{hint_suffix}")
 
 
 def _judge_unqueried(seen: Seen) -> Standby:
@@ -332,17 +319,11 @@ def _judge_standby(standby: Seen, primary: Seen | None, fed: Sequence[Fed], *, a
         doubt = Finding("cluster", "connects to a different server each time", "list each server separately")
         return Standby(standby.name, (), unknown=(doubt,))
     if alone and primary is None:
-        other = Finding(
-            "cluster", "belongs to a different cluster than the primary", "list the hosts of a single cluster"
-        )
-        return Standby(standby.name, (other,))
+        says = "belongs to a different cluster than the primary"
+        return Standby(standby.name, (Finding("cluster", says, "list the hosts of a single cluster"),))
     if standby.facts.get("service") in ONE_STORAGE:
-        doubt = Finding(
-            "service",
-            f"is promoted by {standby.facts['service']} itself, which can't be checked with SQL",
-            "test a failover",
-        )
-        return Standby(standby.name, (), unknown=(doubt,))
+        says = f"is promoted by {standby.facts['service']} itself, which can't be checked with SQL"
+        return Standby(standby.name, (), unknown=(Finding("service", says, "test a failover"),))
     server = standby.server
     holds = [*check_standby(server, primary.server if primary else None)]
     reasons = [
@@ -375,9 +356,9 @@ def _check_streaming(standby: Seen, primary: Seen | None, *, held: bool) -> Iter
     ``held``: another finding already explains why the replay is held up.
     """
     receiver, end_lsn = standby.facts.get("receiver"), _get_end_of_wal(standby)
-    marked = primary.marked if primary else None
     if primary is None:
         return  # it has nothing to follow, and may be the one to promote
+    marked, check_link = primary.marked, "check the network between the two servers, and primary_conninfo"
     if receiver is None and "receiver" in standby.facts and (marked is None or end_lsn is None or end_lsn <= marked):
         hint = "check its log for a wrong primary address, a wrong password or removed WAL"
         yield Finding("not-streaming", "receives no WAL from any primary", hint)
@@ -393,21 +374,13 @@ def _check_streaming(standby: Seen, primary: Seen | None, *, held: bool) -> Iter
             )
         elif end_lsn <= marked:
             connection = f"; it is connected to{sender}" if sender else ""
-            yield Finding(
-                "not-streaming",
-                f"does not receive WAL from {primary.name}, and is {size(marked - end_lsn)} behind{connection}",
-                "check the network between the two servers, and primary_conninfo",
-            )
+            says = f"does not receive WAL from {primary.name}, and is {size(marked - end_lsn)} behind{connection}"
+            yield Finding("not-streaming", says, check_link)
         elif not held and (standby.facts.get("replayed") or end_lsn) <= marked:
-            yield _report_replay_lag(
-                end_lsn - standby.facts["replayed"], "" if standby.monitor else f": {standby.granted()}"
-            )
+            grant = "" if standby.monitor else f": {standby.granted()}"
+            yield _report_replay_lag(end_lsn - standby.facts["replayed"], grant)
     elif not held and _has_commit(standby, primary) is False:
-        yield Finding(
-            "not-streaming",
-            f"does not show the commits of {primary.name}",
-            "check the network between the two servers, and primary_conninfo",
-        )
+        yield Finding("not-streaming", f"does not show the commits of {primary.name}", check_link)
 
 
 def _has_commit(standby: Seen, primary: Seen) -> bool | None:
@@ -521,17 +494,11 @@ def _list_primary_doubts(primary: Seen, standbys: Sequence[Standby]) -> Iterator
     """Yield what may be wrong with a primary, but is hidden from this account or by a managed service."""
     names = primary.facts.get("sync_names")
     if names and not primary.monitor:
-        yield Finding(
-            "commits",
-            f"doesn't show whether commits wait: synchronous_standby_names = '{names}'",
-            primary.granted(),
-        )
+        says = f"doesn't show whether commits wait: synchronous_standby_names = '{names}'"
+        yield Finding("commits", says, primary.granted())
     if not standbys and (service := primary.facts.get("service")):
-        yield Finding(
-            "service",
-            f"may have a standby that {service} doesn't show to SQL",
-            "check the service's console, and test a failover",
-        )
+        says = f"may have a standby that {service} doesn't show to SQL"
+        yield Finding("service", says, "check the service's console, and test a failover")
 
 
 def _check_roles(primaries: Sequence[Seen], standbys: Sequence[Standby]) -> Iterator[Finding]:

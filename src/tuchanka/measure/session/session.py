@@ -421,23 +421,17 @@ class Session:
 def _streams(options: MeasureOptions, visit: Visit, servers: Servers) -> list[Stream]:
     """Return the probes of each tick: first the primary's, which defines outages, then readers and role probes."""
     connections = visit.connections
-    reads = [(name, Connections(to, OTHERS)) for name, to in options.reads]
-    nodes = [(name, Connections(to, OTHERS, partial(servers.meet, node=name))) for name, to in options.nodes]
-    called: dict[str, str] = {}
-    asked_nodes = [Node(options.name, name, guest.ROLE, to, called) for name, to in nodes]
+    first: Stream
     if options.read_only:
         first = Reader(options.name, PRIMARY, guest.ANSWERS, connections, needs_row=True)
-        return [
-            first,
-            *(Reader(options.name, name, guest.ANSWERS_ANYWHERE, to) for name, to in reads),
-            *asked_nodes,
-        ]
-    newest = visit.table.newest
-    readers = [Reader(options.name, name, newest, to) for name, to in reads]
-    writer = Writer(
-        options.name, visit.table.write, connections, options.reconnect, servers.note_refusal, visit.make_again
-    )
-    return [writer, *readers, *asked_nodes]
+    else:
+        write = visit.table.write
+        first = Writer(options.name, write, connections, options.reconnect, servers.note_refusal, visit.make_again)
+    question = guest.ANSWERS_ANYWHERE if options.read_only else visit.table.newest
+    readers = [Reader(options.name, name, question, Connections(to, OTHERS)) for name, to in options.reads]
+    called: dict[str, str] = {}
+    nodes = [(name, Connections(to, OTHERS, partial(servers.meet, node=name))) for name, to in options.nodes]
+    return [first, *readers, *(Node(options.name, name, guest.ROLE, to, called) for name, to in nodes)]
 
 
 async def run_until[T](work: Coroutine[Any, Any, T], *ends: asyncio.Event) -> T | None:

@@ -59,10 +59,9 @@ class Trials:
         """Record that a fault or an outage struck the primary ``target`` at ``t``; only a trial's first counts."""
         if not self.is_hit:
             self.is_hit, self._target = True, target
-            name = fault or self.fault or OUTAGE
-            self._called = name
-            self._start(name)
-            self.keep(FaultInjected(t, self.number, name, self._target))
+            self._called = fault or self.fault or OUTAGE
+            self._start(self._called)
+            self.keep(FaultInjected(t, self.number, self._called, self._target))
 
     def stable(self, t: float) -> None:
         """Record that the service has been stable again since the time ``t``."""

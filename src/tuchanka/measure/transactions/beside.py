@@ -164,9 +164,4 @@ def verdict(clients: Clients, promise: Promise, trial: int, instance: str) -> Tr
 
 
 def _as_data(history: History, found: Found) -> dict[str, object]:
-    return {
-        "name": found.name,
-        "words": found.words,
-        "times": found.times,
-        **asdict(example(history, found.example)),
-    }
+    return {"name": found.name, "words": found.words, "times": found.times} | asdict(example(history, found.example))

@@ -13,7 +13,7 @@ from typing import Any
 
 from tuchanka.measure.analysis.transactions.history import STANDBY, Outcome
 from tuchanka.measure.client.beat import stopped_before
-from tuchanka.measure.client.connection import Answer, Connection, Deadline, Unreachable, connect
+from tuchanka.measure.client.connection import Answer, Connection, Deadline, Rows, Unreachable, connect
 from tuchanka.measure.client.identity import ABOUT, ABOUT_LESS, About
 from tuchanka.measure.client.pool import about_server
 from tuchanka.measure.client.target import Target
@@ -167,8 +167,8 @@ class Session:
             raise _Failed(Answer(None))
         self.server = _name(self.connection, about)
 
-    async def _ask(self, statement: str) -> list[list[str | None]]:
-        return [list(row) for row in (await self._answered(statement)).rows or ()]
+    async def _ask(self, statement: str) -> Rows:
+        return (await self._answered(statement)).rows or ()
 
     async def _answered(self, statement: str) -> Answer:
         if self.connection is None:
