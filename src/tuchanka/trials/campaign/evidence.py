@@ -1,7 +1,6 @@
 """What is asked of the clusters in the course of a trial: versions, journals, commits, alarms, evidence."""
 
 import asyncio
-import contextlib
 import json
 import os
 import re
@@ -107,15 +106,11 @@ def _is_of_interest(entry: dict[str, Any]) -> bool:
 
 async def run_started(deployment: Deployment, clusters: tuple[Cluster, ...], command: str) -> RunStarted:
     """Return the event that records a run's host, profile and software versions. The machines must be on."""
-    package_names = system_of(deployment.topology).packages
-    of_stacks = dict.fromkeys(
-        package for cluster in clusters for package in package_names.stacks[cluster.stack].measured
-    )
-    packages = (*(package_names.server.format(version) for version in deployment.topology.versions), *of_stacks)
+    system = system_of(deployment.topology)
+    of_stacks = dict.fromkeys(name for cluster in clusters for name in system.packages.stacks[cluster.stack].measured)
+    packages = (*map(system.packages.server.format, deployment.topology.versions), *of_stacks)
     versions = {
-        cluster.name: await system_of(deployment.topology).installer.read_versions(
-            deployment.nodes(cluster)[0], packages
-        )
+        cluster.name: await system.installer.read_versions(deployment.nodes(cluster)[0], packages)
         for cluster in clusters
     }
     return RunStarted(
@@ -139,17 +134,13 @@ async def run_started(deployment: Deployment, clusters: tuple[Cluster, ...], com
 
 def joined_versions(found: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
     """Reduce cluster → program → version to program → version; differing versions are listed with their cluster."""
-    programs = dict.fromkeys(program for versions in found.values() for program in versions)
-    by_program = {
-        program: {cluster: installed.get(program, "none") for cluster, installed in found.items()}
-        for program in programs
-    }
-    return {
-        program: next(iter(by_cluster.values()))
-        if len(set(by_cluster.values())) == 1
-        else ", ".join(f"{version} ({cluster})" for cluster, version in by_cluster.items())
-        for program, by_cluster in by_program.items()
-    }
+    joined = {}
+    for program in dict.fromkeys(program for versions in found.values() for program in versions):
+        by_cluster = {cluster: installed.get(program, "none") for cluster, installed in found.items()}
+        first, *others = set(by_cluster.values())
+        listed = ", ".join(f"{version} ({cluster})" for cluster, version in by_cluster.items())
+        joined[program] = listed if others else first
+    return joined
 
 
 # Questions to an instance's primary in the middle of a trial, when that may go at any moment.
@@ -199,10 +190,8 @@ async def waiting_log_sampled(
     deployment: Deployment, cluster: Cluster, add: Callable[[LogWaits], None]
 ) -> AsyncIterator[None]:
     """While the block runs, pass samples of each archived instance's unarchived WAL to ``add``."""
-    archived = [
-        instance for instance in cluster.instances if instance.archive and deployment.topology.archive is not None
-    ]
-    if not archived:
+    archived = [instance for instance in cluster.instances if instance.archive]
+    if not archived or deployment.topology.archive is None:
         yield
         return
     sampler = asyncio.create_task(_look_at_log(deployment, archived, add))
@@ -219,7 +208,7 @@ async def _look_at_log(deployment: Deployment, archived: list[Instance], add: Ca
     async def one(instance: Instance, node: str) -> None:
         folder = f"{instance.paths.data}/pg_wal"
         # A node that the fault took away has nothing to say.
-        with contextlib.suppress(TuchankaError):
+        with suppress(TuchankaError):
             done = await deployment.machine(node).run(
                 ["sh", "-c", COUNT, "count", folder], timeout=COUNT_S, check=False
             )

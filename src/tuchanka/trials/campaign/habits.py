@@ -347,18 +347,16 @@ class HabitRunner:
 
     async def _run_amcheck(self, node: str, problem: str, trial: int) -> AmcheckRun:
         server, corruptions = self.site.servers[node], list[str]()
+        if problem:
+            return AmcheckRun(time.monotonic(), trial, node, problem=problem)
+        argv = ["env", format_environment(), f"{server.programs}/pg_amcheck"]
+        argv += [f"--host={server.sockets}", f"--port={server.port}", "--heapallindexed"]
         try:
-            if not problem:
-                databases = [f"--database={name}" for name in await list_own_databases(self.site, node)]
-                argv = ["env", format_environment(), f"{server.programs}/pg_amcheck"]
-                argv += [f"--host={server.sockets}", f"--port={server.port}"]
-                if databases:
-                    done = await server.run_long(
-                        [*argv, "--heapallindexed", *databases], what="pg_amcheck", check=False
-                    )
-                    corruptions, problem = read_amcheck(done)
-                else:
-                    problem = "the load's databases are missing"
+            if databases := [f"--database={name}" for name in await list_own_databases(self.site, node)]:
+                done = await server.run_long([*argv, *databases], what="pg_amcheck", check=False)
+                corruptions, problem = read_amcheck(done)
+            else:
+                problem = "the load's databases are missing"
         except FAILURES as error:
             problem = describe_failure(error)
         return AmcheckRun(time.monotonic(), trial, node, corruptions, problem)

@@ -190,7 +190,8 @@ class _Campaign:
     async def _try(self, cluster: Cluster, planned: Planned, fault: Fault) -> None:
         """Run and judge one trial; save diagnostics if it fails, and roll back if the cluster stays unhealthy."""
         number, begin = planned.number, len(self.history.events)
-        title = f"trial {number}" if self.todo.options.duration_s else f"trial {number} of {self.last}"
+        last = self.todo.trials[-1].number
+        title = f"trial {number}" if self.todo.options.duration_s else f"trial {number} of {last}"
         with self.progress.step(title, cluster.name) as note:
             note(f"{fault.name}; {self.left()}")
             await self._healthy(cluster, number)
@@ -207,11 +208,6 @@ class _Campaign:
             del self.undone[number]
             left = f"; {self.left()}" if self.undone else ""
             note(f"{fault.name} on {trial.target.name}: {outcome(verdict)}{left}")
-
-    @property
-    def last(self) -> int:
-        """The number of the last trial to run."""
-        return self.todo.trials[-1].number
 
     async def _arrange(self, cluster: Cluster, planned: Planned, fault: Fault) -> Trial:
         """Resolve a planned trial's target from the current roles, and return the trial with its predictions."""
@@ -310,11 +306,8 @@ def outcome(verdict: Verdict) -> str:
     if not verdict.recovered:
         return f"{verdict.result}: {verdict.problem}"
     service = verdict.service
-    application = (
-        f"; application {outage_s:.1f} s"
-        if verdict.application and (outage_s := verdict.application.outage_s)
-        else ""
-    )
+    outage_s = verdict.application.outage_s if verdict.application else None
+    application = f"; application {outage_s:.1f} s" if outage_s else ""
     redundancy_s = verdict.restoration.redundancy_s if verdict.restoration.unattended else None
     rejoin = f"; redundant after {redundancy_s:.0f} s without a command" if redundancy_s else ""
     rejoin += f"; {alone_s:.1f} s alone" if (alone_s := verdict.restoration.alone_s) else ""

@@ -59,7 +59,8 @@ class TrialPlan:
 class PairTrial(Rounds):
     """The only round of a session on a pair. A trial that was interrupted has no result.
 
-    ``can_finish`` tells whether the client exits within some seconds on new servers, without any fault.
+    ``keep`` adds an event to the history. ``can_finish`` tells whether the client exits within some seconds on new
+    servers, without any fault.
     """
 
     def __init__(
@@ -72,11 +73,6 @@ class PairTrial(Rounds):
         *,
         can_finish: Callable[[float], Awaitable[bool]],
     ) -> None:
-        """Prepare one failover trial of an application on a throwaway primary and standby (``pair``).
-
-        ``keep`` adds an event to the history. ``can_finish`` tells whether the client exits within so many seconds
-        without a fault.
-        """
         super().__init__(session)
         self.was_interrupted = self.is_applicable = True
         self._pair, self._servers, self._plan, self._keep, self._screen = pair, pair.servers, plan, keep, screen
