@@ -128,6 +128,9 @@ async def reconnect_and_wake(target: Target) -> None:
     await wake(target)
 
 
+_make_fault = partial(Fault, family="fencing", stack="pacemaker", scope="node")
+
+
 def device_fault(
     name: str,
     apply: Apply,
@@ -155,11 +158,8 @@ def device_fault(
         return await loss.apply(target)
 
     return (
-        Fault(
+        _make_fault(
             name=name,
-            family="fencing",
-            stack="pacemaker",
-            scope="node",
             needs=(needs,),
             does=does,
             expect="clients are not affected, because no node has to be fenced",
@@ -170,11 +170,8 @@ def device_fault(
             unfit=unfit,
             predicts="unnoticed",
         ),
-        Fault(
+        _make_fault(
             name=f"{name}-then-primary",
-            family="fencing",
-            stack="pacemaker",
-            scope="node",
             needs=tuple(dict.fromkeys((needs, *loss.needs))),
             does=f"{does}; then {loss.does}",
             expect=expect,
@@ -322,11 +319,8 @@ FAULTS = (
         unfit=fenced_by_watchdogs,
         heal=restore_watchdogs,
     ),
-    Fault(
+    _make_fault(
         name="sbd-hangs-then-primary",
-        family="fencing",
-        stack="pacemaker",
-        scope="node",
         needs=(Runner, *NEIGHBOURS.needs),
         does=f"sends SIGSTOP to Pacemaker's controller and to sbd; then {NEIGHBOURS.does}",
         expect="the primary accepts writes until its watchdog resets the node; a standby is promoted afterwards",

@@ -9,8 +9,8 @@ from tuchanka.machines.base import Cut, Link, TwoLinks
 from tuchanka.node.links.settings import NetworkName
 from tuchanka.topology.links import has_two_networks
 from tuchanka.topology.types import Cluster
-from tuchanka.trials.faults.fault import Fault, HealRank, Target, waits_for_healing
-from tuchanka.trials.faults.network import SWITCH_REBOOT_S, around_each, cut_fault, reconnect
+from tuchanka.trials.faults.fault import Fault, Target, waits_for_healing
+from tuchanka.trials.faults.network import SWITCH_REBOOT_S, around_each, cut_fault, network_fault
 
 
 def needs_two_networks(cluster: Cluster) -> str:
@@ -38,17 +38,13 @@ async def unplug(network: NetworkName, target: Target) -> float:
 
 def _make_unlink_fault(network: NetworkName, *, expect: str, proves: str) -> Fault:
     """Return the fault that unplugs a node from one network; ``expect`` and ``proves`` describe it to users."""
-    return Fault(
+    return network_fault(
         name=f"unlink-{network}-network",
-        family="network",
-        scope="node",
         needs=(Link,),
         does=f"disconnects a node's link to the {network} network",
         expect=expect,
         proves=proves,
         apply=partial(unplug, network),
-        heal=reconnect,
-        heal_rank=HealRank.NETWORK,
         unfit=needs_two_networks,
         gives_up="in order",
     )

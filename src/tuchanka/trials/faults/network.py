@@ -205,6 +205,11 @@ def one_side_is_sure(target: Target) -> bool:
     return one_side_serves(target) and (target.cluster is None or target.cluster.fencing.watchdog)
 
 
+network_fault = partial(
+    Fault, family="network", scope="node", heal=reconnect, heal_rank=HealRank.NETWORK, gives_up="by vote"
+)
+
+
 def cut_fault(
     name: str,
     scope: Scope,
@@ -225,17 +230,14 @@ def cut_fault(
     ``unsettled``: the membership may change until the healing, so daemons may exit, and other nodes may be fenced.
     The other arguments become the fields of ``Fault``, which describes them.
     """
-    return Fault(
+    return network_fault(
         name=name,
-        family="network",
         scope=scope,
         needs=(Traffic,),
         does=does,
         expect=expect,
         proves=proves,
         apply=partial(block, name, cuts),
-        heal=reconnect,
-        heal_rank=HealRank.NETWORK,
         returns=returns,
         unfit=unfit,
         predicts=predicts,
@@ -324,9 +326,6 @@ async def give_addresses_back(target: Target) -> None:
                 await run_inside(node, "announce", *removed)
 
 
-_make_link_fault = partial(
-    Fault, family="network", scope="node", heal=reconnect, heal_rank=HealRank.NETWORK, gives_up="by vote"
-)
 FAULTS = (
     cut_fault(
         "cut-from-cluster",
@@ -357,7 +356,7 @@ FAULTS = (
         proves="PostgreSQL stays in service without the tie-breaking vote, as long as all nodes are running.",
         unfit=conditions.needs_witness,
     ),
-    _make_link_fault(
+    network_fault(
         name="flapping-link",
         needs=(Link,),
         does=f"disconnects a node's network link for {FLAP_S:g} s and reconnects it for {FLAP_S:g} s, {FLAPS} times",
@@ -386,7 +385,7 @@ FAULTS = (
         returns=survives_without_device,
         predicts="failover without device",
     ),
-    _make_link_fault(
+    network_fault(
         name="latency",
         needs=(Latency,),
         does=f"delays all packets to a node by {DELAY_MS} ms",
@@ -475,7 +474,7 @@ FAULTS = (
         unfit=conditions.several_sites,
         unsettled=True,
     ),
-    _make_link_fault(
+    network_fault(
         name="unlink",
         needs=(Link,),
         does="disconnects a node's network link",
