@@ -138,7 +138,6 @@ def load_commits(watched: Watched) -> Commits | None:
 
 
 def _numbers(watched: Watched, outcome: Outcome) -> frozenset[int]:
-    """Return the sequence numbers of the test load's transactions that ended with this outcome."""
     return numbers_in(pair for interval in watched.load for pair in getattr(interval, outcome))
 
 

@@ -191,7 +191,6 @@ def measure_time_alone(states: Sequence[Streaming], acknowledged: Iterable[Span]
 
 
 def _missing(watched: Watched, seen: Streaming) -> tuple[str, ...]:
-    """Return the standbys that the primary doesn't see streaming."""
     streaming = {name for name, state in seen.standbys.items() if state.partition("/")[0] == "streaming"}
     return tuple(node for node in watched.nodes if node != seen.node and node not in streaming)
 

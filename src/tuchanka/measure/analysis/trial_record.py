@@ -194,7 +194,6 @@ class _Beats:
     """All events by kind, instance and time: a campaign of hundreds of trials has millions of them."""
 
     def __init__(self, every: Iterable[Event]) -> None:
-        """Index the events by type and instance, each list sorted by the time at which they were due."""
         groups: dict[tuple[type[Event], str | None], list[Event]] = defaultdict(list)
         for event in every:
             groups[type(event), getattr(event, "instance", None)].append(event)

@@ -297,7 +297,6 @@ def _since_fault(trial: TrialRecord) -> tuple[Fencing, ...]:
 
 
 def _service(trial: TrialRecord, ours: tuple[Outage, ...], through: tuple[Reads, ...]) -> ServiceFigures:
-    """Return the clients' outage figures, from the fault's write outages and each standby VIP's reads."""
     waited = waits(trial.writes, ours)
     reads_away = {item.vip: _reads_away(trial, item) for item in through}
     known = [seconds for seconds in reads_away.values() if seconds is not None]
@@ -332,7 +331,6 @@ def _reads_away(trial: TrialRecord, through: Reads) -> float | None:
 
 
 def _commits(own: Watched) -> CommitFigures:
-    """Return an instance's test writes counted by outcome, with how many were lost or survived; None if unchecked."""
     survival = commits(own)
     return CommitFigures(
         acknowledged=len(seqs(own, "acknowledged")) + length((batch.first, batch.last) for batch in own.served),
@@ -349,7 +347,6 @@ def _commits(own: Watched) -> CommitFigures:
 
 
 def _safety(trial: TrialRecord) -> Safety:
-    """Return how close the trial came to split brain: seconds with two primaries or a shared VIP, least margin."""
     moved = () if trial.injected is None else handovers(trial.probes, trial.stops, trial.injected)
     closest = min(moved, key=lambda one: one.margin_s, default=None)
     shared = shared_s(tuple(holder for one in trial.watched for holder in one.holders))
@@ -363,7 +360,6 @@ def _safety(trial: TrialRecord) -> Safety:
 
 
 def _restoration(trial: TrialRecord, again: Redundancy | None) -> Restoration:
-    """Return how long the restore and the return of redundancy (``again``) took, and the time without a standby."""
     restore, rejoin = trial.restore, trial.find_first(RejoinAwaited)
     healthy = next((t for t in trial.healthy if restore and t >= restore.t), None)
     commits = [(write.t, write.t) for write in trial.own.writes if write.outcome in {"acknowledged", "warned"}]
@@ -459,7 +455,6 @@ def sum_phases(verdicts: Iterable[Verdict]) -> tuple[AnatomySum, ...]:
 
 
 def _group(cluster: str, fault: str, role: str, own: list[Verdict]) -> AnatomySum:
-    """Return the median duration of each failover phase over ``own``, the verdicts on one cluster, fault and role."""
     phase_names = {name for verdict in own for name in (*verdict.anatomy.seconds, *verdict.predicted)}
     names = [*(phase for phase in PHASES if phase in phase_names), *sorted(phase_names.difference(PHASES))]
     return AnatomySum(
@@ -483,7 +478,6 @@ def _group(cluster: str, fault: str, role: str, own: list[Verdict]) -> AnatomySu
 
 
 def _phase_sum(name: str, measured: list[float | None], predicted: list[float | None]) -> PhaseSum:
-    """Return a failover phase's median measured and predicted seconds over trials, and whether they disagree."""
     middle, expected = _median(measured), _median(predicted)
     trial_count = sum(1 for value in measured if value is not None)
     return PhaseSum(name, middle, expected, trial_count, is_off(expected, middle))

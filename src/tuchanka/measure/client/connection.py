@@ -192,7 +192,6 @@ class Connection:
         pg.notice_handler = self._heed
 
     def _heed(self, notice: pq.abc.PGresult) -> None:
-        """Handle a server notice: remember a FATAL message, and collect the warnings about a commit."""
         severity = notice.error_field(pq.DiagnosticField.SEVERITY_NONLOCALIZED)
         if severity == b"FATAL":  # unasked, it comes as a notice
             self._last_words = _text(notice.error_field(pq.DiagnosticField.MESSAGE_PRIMARY)) or ""
@@ -267,7 +266,6 @@ class Connection:
         return self._read(result, sent)
 
     def _read(self, result: pq.abc.PGresult | None, sent: float) -> Answer:
-        """Convert libpq's result of a statement that was sent at the time ``sent`` into rows or an error."""
         warning = "; ".join(self._warnings)[:WORDS]
         if result is not None and result.status in GOOD:
             rows = [
@@ -335,7 +333,6 @@ async def connect(target: Target) -> Connection:
 
 
 async def _found(target: Target, attempt: Attempt, place: str) -> list[str]:
-    """Return a host's IP addresses within the connect timeout, or raise ``Unreachable`` for ``place``."""
     most_s = target.timeout_s or LOGIN_S
     try:
         async with Deadline(most_s):

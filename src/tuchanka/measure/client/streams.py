@@ -74,7 +74,6 @@ class Stream(Protocol):
 
     async def beat(self, seq: int, due: float, deadline: Deadline) -> Sequence[Event]:
         """Do the beat number ``seq``, planned for ``due``, and return its events in time."""
-        ...
 
 
 @dataclass(eq=False)

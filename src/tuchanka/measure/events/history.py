@@ -81,7 +81,6 @@ def _are_ranges(ranges: list[list[int]], most: float = math.inf) -> bool:
 
 
 def _is_anomaly(anomaly: dict[str, Any]) -> bool:
-    """Say whether a recorded transaction anomaly has all its fields, with the right types and lengths."""
     if not all(isinstance(anomaly.get(name), kind) for name, kind in ANOMALY.items()):
         return False
     texts = all(isinstance(text, str) for text in (*anomaly["who"], *anomaly["after"]))

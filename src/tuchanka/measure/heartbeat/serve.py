@@ -40,7 +40,6 @@ class Lines:
         return not self._thread.is_alive()
 
     def _write(self) -> None:
-        """Write the queued lines until ``None`` arrives; call ``broken`` if a write fails."""
         try:
             while (line := self._queue.get()) is not None:
                 left = f"{line}\n".encode()

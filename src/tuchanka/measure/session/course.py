@@ -94,7 +94,6 @@ class Outages:
 
 
 def _indeterminate(writes: Sequence[Write], away: Outage) -> int:
-    """Count the writes of the outage ``away`` that were sent and never answered."""
     return sum(1 for write in writes if away.first <= write.seq <= away.last and write.outcome == "indeterminate")
 
 
@@ -232,14 +231,12 @@ class Thinner:
 
 
 def _stream(event: Read | RoleProbe | Attempt) -> tuple[str, str]:
-    """Return the key of an event's series: its kind, and its instance, VIP or node."""
     if isinstance(event, Attempt):
         return event.kind, event.instance
     return event.kind, event.vip if isinstance(event, Read) else event.node
 
 
 def _served(run: Sequence[Write]) -> WritesServed:
-    """Return one summary event for a run of consecutive acknowledged writes."""
     return WritesServed(
         t=max(write.t for write in run),
         instance=run[0].instance,

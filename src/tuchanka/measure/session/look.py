@@ -152,7 +152,6 @@ async def _ways(name: str, target: Target) -> list[Visit]:
 
 
 async def _tried(visit: Visit, work: Awaitable[None]) -> None:
-    """Await ``work`` on a server; if that is unreachable, record the error in ``visit`` instead of raising it."""
     try:
         await work
     except Unreachable as error:
@@ -185,7 +184,6 @@ async def _mark(visit: Visit) -> None:
 
 
 async def _see_positions(visit: Visit) -> None:
-    """Store a server's current WAL positions and its pg_stat_replication in ``visit.seen``."""
     await visit.learn(facts.POSITIONS)
     if visit.seen.marked is not None:
         row = await visit.first([facts.position(function) for function in reversed(facts.WRITTEN)])

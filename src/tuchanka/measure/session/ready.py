@@ -263,7 +263,6 @@ def _get_application_name(standby: Seen) -> str:
 
 
 def _find_primary(standby: Seen, primaries: Sequence[Seen]) -> Seen | None:
-    """Return the primary that belongs to the same database cluster as the standby, if there is one."""
     identity = standby.identity
     return next(
         (primary for primary in primaries if identity and primary.identity and identity.is_cluster(primary.identity)),
@@ -290,7 +289,6 @@ def _judge_by_sender(fed: Fed, primary: Seen | None) -> Standby:
 
 
 def _report_replay_lag(lag_bytes: int, hint_suffix: str = "") -> Finding:
-    """Return the finding for a standby that has received WAL, but has not replayed it."""
     says = f"has {size(lag_bytes)} of the primary's WAL left to replay"
     return Finding("behind", says, f"wait, or find the cause{hint_suffix}")
 
@@ -414,7 +412,6 @@ def _check_standbys_left(standby: Seen, fed: Sequence[Fed]) -> Iterator[Finding]
 
 
 def _list_lacks(server: Seen) -> Iterator[Finding]:
-    """Yield a finding for each locale or extension that a server's databases need and its machine lacks."""
     if locale := server.facts.get("lacks_locale"):
         yield report_lack(Dependency("locale", locale, "a database"))
     for name in server.facts.get("lacks_extensions", ()):
@@ -476,7 +473,6 @@ def _report_hidden_position(primary: Seen) -> Finding:
 
 
 def _judge_primary(primary: Seen) -> Iterator[Finding]:
-    """Yield what is wrong with a primary: its server, its dependencies and its archiving."""
     yield from check_startup(primary.server)
     yield from _list_lacks(primary)
     yield from check_primary(primary.server)

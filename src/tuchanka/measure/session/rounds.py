@@ -154,7 +154,6 @@ class Rounds:
         return False
 
     def _describe_application(self) -> str:
-        """Return why the user's application does not count as working yet."""
         return self.session.application.error or "no attempt has succeeded yet"
 
     async def wait_until_steady(

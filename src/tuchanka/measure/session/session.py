@@ -61,11 +61,9 @@ class Screen(Protocol):
 
     def say(self, line: str) -> None:
         """Print a permanent line, unlike the status line, which is overwritten."""
-        ...
 
     def show(self, status: str) -> None:
         """Replace the status line."""
-        ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -266,7 +264,6 @@ class Session:
                 self._take(as_write(event, tick.seq))
 
     def _take_role(self, probe: RoleProbe) -> None:
-        """Record a node's role, and warn if there are two primaries."""
         self.on_beat(probe)
         if self.servers.roles.get(probe.node) != probe.role:
             self.disturbed_at = probe.t
@@ -446,7 +443,6 @@ async def run_until[T](work: Coroutine[Any, Any, T], *ends: asyncio.Event) -> T 
 
 
 def _run_started(options: MeasureOptions, about: About) -> RunStarted:
-    """Return the event that begins the recording, with this computer's size and the software versions."""
     return RunStarted(
         time.monotonic(),
         lab=options.name,

@@ -214,7 +214,6 @@ class Visit:
         return [(name or "", who or "", guest.drop(name or "")) for name, who in rows if name != self.table.name]
 
     async def _asked(self, statement: str) -> Answer:
-        """Run a statement within ``FIRST_S``, and return its rows or its error."""
         return (await asked(self.asks, statement, Deadline(FIRST_S)))[0]
 
 

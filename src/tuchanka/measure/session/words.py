@@ -60,7 +60,6 @@ def work_still_there(table: str, conninfo: str) -> str:
 
 
 def _removable(what: str, conninfo: str, given: tuple[str, ...]) -> str:
-    """Return the message that ``what`` was not removed, with a ``--clean`` command that has the options ``given``."""
     remedy = shlex.join(["tuchanka", "measure", conninfo, "--clean", *given])
     return f"{what} was not removed; {REMEDY}{remedy}"
 

@@ -107,6 +107,5 @@ async def _refuse_user_data(servers: Servers, cluster: Cluster, instance: Instan
 
 
 def _make_refusal(where: str, reason: str) -> DeploymentError:
-    """Return the error that says why the acceptance test's cluster was not removed."""
     hint = f"if the cluster is not needed, {BY_HAND}"
     return DeploymentError(f"nothing was removed, because {reason}", where=where, hint=hint, code="not-disposable")

@@ -85,5 +85,4 @@ async def _find_primary(servers: Servers, cluster: Cluster) -> str:
 
 
 def _expect_gaps(cluster: Cluster, gaps: Mapping[str, Gap]) -> dict[str, Gap | None]:
-    """Return instance → its measured outage for each instance of the cluster; ``None`` where ``gaps`` has none."""
     return {instance.name: gaps.get(instance.name) for instance in cluster.instances}

@@ -88,7 +88,6 @@ class TrialApplication:
                 yield
 
     def _take(self, attempt: Attempt) -> None:
-        """Pass the result of one of the application's attempts to the outage detector, and add it to the history."""
         self._watch.feed(attempt)
         self.history.add(attempt)
 

@@ -39,7 +39,6 @@ class Consumer:
     """Collects the numbers of one heartbeat run."""
 
     def __init__(self, deployment: Deployment, instance: Instance, run: str) -> None:
-        """Prepare to collect the sequence numbers of the test writes of ``run`` from a logical slot."""
         self._deployment, self._instance = deployment, instance
         self._beat = re.compile(rf"run\[text\]:'{re.escape(run)}' seq\[bigint\]:(\d+)")
         self._confirmed = "0/0"

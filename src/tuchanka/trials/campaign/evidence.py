@@ -85,7 +85,6 @@ def _parse(line: str) -> dict[str, Any] | None:
 
 
 def _stamp(entry: dict[str, Any]) -> clocks.Stamp:
-    """Return a journal entry's boot ID, and its monotonic, wall-clock and sender's times in seconds."""
     sent = entry.get("_SOURCE_REALTIME_TIMESTAMP")
     return clocks.Stamp(
         entry["_BOOT_ID"],
@@ -96,7 +95,6 @@ def _stamp(entry: dict[str, Any]) -> clocks.Stamp:
 
 
 def _is_of_interest(entry: dict[str, Any]) -> bool:
-    """Say whether a journal entry has a text message from a program that takes part in a failover."""
     unit, message = entry.get("SYSLOG_IDENTIFIER"), entry.get("MESSAGE")
     return isinstance(unit, str) and isinstance(message, str) and UNITS.fullmatch(unit) is not None
 
@@ -203,7 +201,6 @@ async def waiting_log_sampled(
 
 
 async def _look_at_log(deployment: Deployment, archived: list[Instance], add: Callable[[LogWaits], None]) -> None:
-    """Pass the bytes of unarchived WAL on each node to ``add``, every ``LOG_EVERY_S`` until cancelled."""
 
     async def one(instance: Instance, node: str) -> None:
         folder = f"{instance.paths.data}/pg_wal"
@@ -304,7 +301,6 @@ async def _of_machine(machine: Node, folder: Path, commands: Mapping[str, str]) 
 
 
 async def _ask(machine: Node, file: Path, command: str) -> None:
-    """Run a shell command on the machine, and save its output, or why it could not run, in the local ``file``."""
     try:
         done = await machine.run(["sh", "-c", f"exec 2>&1; {command}"], timeout=ASK_S, check=False)
     except (MachineError, DeadlineExceeded) as error:

@@ -56,7 +56,6 @@ class History:
     """
 
     def __init__(self, path: Path) -> None:
-        """Load the events in ``path``, and open that file for appending; an unfinished last line is cut off."""
         path.parent.mkdir(parents=True, exist_ok=True)
         self.path = path
         self.events: list[Event] = load_history(path) if path.exists() else []

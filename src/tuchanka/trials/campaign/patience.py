@@ -128,7 +128,6 @@ async def _interrupted(machine: Machine, kind: Kind, seconds: float) -> float:
 
 
 async def _without_storage(machine: Machine, seconds: float) -> float:
-    """Hang the machine's disk for ``seconds``, and return how long it actually hung."""
     if not isinstance(machine, DiskHang):
         raise DeploymentError(
             "this provider can't make a disk hang", where=machine.name, hint="choose another --kind"
@@ -142,7 +141,6 @@ async def _without_storage(machine: Machine, seconds: float) -> float:
 
 
 async def _primary(lab: Lab, cluster: Cluster, instance: Instance) -> str:
-    """Wait until the instance has a primary, and return its node."""
 
     async def found() -> str | None:
         return primary_of(await stack_of(cluster).read_roles(lab, cluster, instance))
@@ -153,5 +151,4 @@ async def _primary(lab: Lab, cluster: Cluster, instance: Instance) -> str:
 
 
 def _stops(machine: Machine) -> int:
-    """Return how often the machine has stopped; 0 if its provider keeps no power log."""
     return len(machine.stops()) if isinstance(machine, PowerLog) else 0

@@ -112,7 +112,6 @@ class _Slots:
     """Lets so many trials run at once, first come, first served; one that must be alone waits for all others."""
 
     def __init__(self, number: int) -> None:
-        """Allow ``number`` trials to run at once; the lock ``queue`` serves waiting trials in order."""
         self.number = number
         self.free = asyncio.Semaphore(number)
         self.queue = asyncio.Lock()
@@ -133,16 +132,14 @@ class _Slots:
 
 
 class _Campaign:
-    """What the clusters' workers share."""
+    """What the clusters' workers share.
+
+    ``given_up`` collects the errors that end a cluster's trials; ``end`` is the monotonic deadline, if there is one.
+    """
 
     def __init__(
         self, deployment: Deployment, todo: Todo, history: History, progress: Progress, clusters: Sequence[Cluster]
     ) -> None:
-        """Prepare to run the fault tests in ``todo``, the clusters in parallel, recording them in ``history``.
-
-        ``given_up`` collects the errors that end a cluster's tests; ``end`` is the monotonic deadline, if there is
-        one.
-        """
         self.deployment, self.todo, self.history, self.progress = deployment, todo, history, progress
         self.parallel = side_by_side(len(clusters))
         self.slots = _Slots(self.parallel)
@@ -263,7 +260,6 @@ class _Campaign:
             await self._roll_back(cluster, number)
 
     async def _keep(self, cluster: Cluster, number: int) -> None:
-        """Save the machines' diagnostics for trial ``number``, and record their directory in the history."""
         with self.progress.step("evidence", cluster.name):
             directory = await keep_evidence(self.deployment, cluster, self.history.folder, number)
         self.history.add(EvidenceKept(time.monotonic(), number, directory))
@@ -294,7 +290,6 @@ class _Campaign:
 
 
 def _members(topology: Topology, name: str) -> set[tuple[str, str]]:
-    """Return all (node, instance) name pairs of the cluster ``name``; none if the topology lacks it."""
     clusters = (cluster for cluster in topology.clusters if cluster.name == name)
     return {
         (node.name, instance.name) for cluster in clusters for node in cluster.nodes for instance in cluster.instances

@@ -195,7 +195,6 @@ async def _keep_journals(
 
 
 async def _heal(trial: Trial, state: _TrialState, progress: Progress) -> None:
-    """Undo the injected fault within a time limit, and set ``state.healed``."""
     with progress.step("heal", trial.target.name):
         await within(HEAL_S, take_back(trial.fault, trial.target), what="the healing")
         state.healed = True
@@ -204,7 +203,6 @@ async def _heal(trial: Trial, state: _TrialState, progress: Progress) -> None:
 def _keep_load(
     deployment: Deployment, trial: Trial, history: History, progress: Progress
 ) -> AbstractAsyncContextManager[HabitSwitch]:
-    """Return the context manager that runs the trial's background load, with a seeded mix of SQL workloads."""
     habits = None
     if trial.load and trial.load.habits:
         mix = draw_mix(trial.load.habits, trial.seed, trial.number)
@@ -316,7 +314,6 @@ async def _recover(
 
 
 async def _compare_clocks(machines: Sequence[Node], state: _TrialState) -> None:
-    """Compare the clock of each machine that answers with this host's, and append the samples to ``state.clocks``."""
     for comparison in await together(*map(sample, machines)):
         if comparison:
             state.clocks[comparison.node].append(comparison)

@@ -37,7 +37,6 @@ async def unplug(network: NetworkName, target: Target) -> float:
 
 
 def _make_unlink_fault(network: NetworkName, *, expect: str, proves: str) -> Fault:
-    """Return the fault that unplugs a node from one network; ``expect`` and ``proves`` describe it to users."""
     return network_fault(
         name=f"unlink-{network}-network",
         needs=(Link,),

@@ -106,7 +106,6 @@ def record_move(target: Target, move: Move, found: Handed) -> None:
 
 
 async def _cut_over(target: Target, move: Move, budget_s: float) -> None:
-    """Cut a database move over within ``budget_s`` seconds, and record the result in the trial's history."""
     done = await moving.cut_over(target.deployment, move.name, budget_s, Silent())
     if done.handed is not None:
         record_move(target, done.move, done.handed)

@@ -303,7 +303,6 @@ async def wake(target: Target) -> None:
 
 
 def _fault(program: Program, verb: Literal["kill", "freeze"]) -> Fault:
-    """Return the fault that kills (SIGKILL) or freezes (SIGSTOP) a program's processes."""
     by, expected = ("SIGKILL", program.killed) if verb == "kill" else ("SIGSTOP", program.frozen)
     return Fault(
         name=f"{verb}-{program.name}",

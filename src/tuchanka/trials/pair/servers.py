@@ -309,7 +309,6 @@ class Servers:
         await self._run("cp", self.workspace.write("pg_hba.conf", self._options.render_hba(ADMIN)), data)
 
     async def _run(self, *argv: str | Path) -> None:
-        """Run a program as an unprivileged user, and raise ``CommandFailed`` with its log if it fails."""
         name = Path(argv[0]).name
         process = self.workspace.start_unprivileged(argv, FINISH, f"{name}.log", {"PGPASSWORD": self.password})
         if status := await self.workspace.wait_for(process, name, STEP_S, self.replication.traffic.replied.total):

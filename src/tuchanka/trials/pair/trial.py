@@ -297,7 +297,6 @@ class PairTrial(Rounds):
 
     @property
     def _recovery_s(self) -> float:
-        """How many seconds the application may take to recover: the wait limit, or ``--max-outage`` if longer."""
         return max(self._wait_s, self.options.objectives.max_outage_s or 0.0)
 
     async def _require_connections(self) -> None:
@@ -423,7 +422,6 @@ class PairTrial(Rounds):
         return bool(self._servers.traffic.logins or self._servers.traffic.succeeded)
 
     async def _sample(self) -> None:
-        """Refresh ``_seen``, the snapshot of the application's connections, statements and locks."""
         self._seen = await self._pair.call(self._monitor.sample(self.session.trials.number))
 
     async def _measure_progress(self) -> int:
@@ -443,7 +441,6 @@ class PairTrial(Rounds):
         return False
 
     def _record_connections(self) -> None:
-        """Add the last snapshot of the application's connections to the history, with the results of ``_strike``."""
         fault = self._plan.fault
         snapshot = replace(self._seen, strikes=self._strikes, fatal_strike=self._fatal_strike)
         snapshot = replace(snapshot, finished_in_round=self._finished_in_round)

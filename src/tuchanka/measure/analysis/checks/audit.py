@@ -278,7 +278,6 @@ def archive(trial: TrialRecord) -> Judgement:
 
 
 def _unarchived(nodes: Nodes) -> Iterator[str]:
-    """Yield a message for each instance whose primary has not reported the state of its WAL archive."""
     for name, copies in _copies(nodes):
         if not any(copy.archive is not None and not copy.in_recovery for copy in copies.values()):
             yield f"no primary of {name} reported the state of its archive"

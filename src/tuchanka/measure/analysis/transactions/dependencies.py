@@ -244,7 +244,6 @@ def _values(history: History) -> Iterator[Anomaly]:
 
 
 def _totals(history: History) -> Iterator[Anomaly]:
-    """Yield an anomaly for each transaction whose sum of the account balances differs from the first sum read."""
     counted = [(number, done.total) for number, done in enumerate(history.transactions) if done.total is not None]
     for number, total in counted:
         if total != counted[0][1]:

@@ -108,7 +108,6 @@ async def run_script(target: Target, node: str, instance: Instance, script: str)
 
 
 def _instances(target: Target, cluster: Cluster) -> tuple[Instance, ...]:
-    """Return the instance that the trial measures, or else all instances of the cluster that have a standby."""
     if target.instance:
         return (target.instance,)
     return tuple(instance for instance in cluster.instances if len(instance.nodes) > 1)
@@ -156,7 +155,6 @@ async def _restore_and_undo(mistake: Mistake, target: Target) -> None:
 
 
 def _alone(mistake: Mistake) -> Fault:
-    """Return the fault that consists of only this administrator's mistake, without the loss of a node."""
     return Fault(
         name=mistake.name,
         family="people",
@@ -178,7 +176,6 @@ def _alone(mistake: Mistake) -> Fault:
 
 
 def _then_primary(mistake: Mistake) -> Fault:
-    """Return the fault in which an administrator's mistake is followed by a power cut of the primary."""
     return Fault(
         name=f"{mistake.name}-then-primary",
         family="people",

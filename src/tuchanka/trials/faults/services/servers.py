@@ -82,7 +82,6 @@ def failures(service: str, correct: str, expect: str, *ways: Failure) -> tuple[F
 
 
 def _alone(way: Failure, expect: str, heal: Heal) -> Fault:
-    """Return the fault in which only an auxiliary service fails, in this ``way``; ``expect`` is the outcome."""
     return Fault(
         name=way.name,
         family="services",
@@ -99,7 +98,6 @@ def _alone(way: Failure, expect: str, heal: Heal) -> Fault:
 
 
 def _then_primary(way: Failure, service: str, heal: Heal) -> Fault:
-    """Return the fault in which an auxiliary service fails in this ``way``, and then the primary loses power."""
 
     async def fail(target: Target) -> float:
         await run_on_all(all_that_run(service, target), way.script)
