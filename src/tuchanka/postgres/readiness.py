@@ -323,7 +323,7 @@ def check_primary(server: Facts) -> Iterator[Finding]:
 
 def _check_slot(slot: Mapping[str, Any]) -> Finding | None:
     """Return a finding for a replication slot that is invalid, is about to be, or retains much WAL."""
-    name, kept = slot["name"], slot["kept"]
+    name, kept = slot["name"], slot.get("kept")
     drop = f"run 'select pg_drop_replication_slot('{name}')'"
     reconnect = f"reconnect the slot's client, or {drop}"
     if slot["status"] == "lost" or slot.get("why"):
