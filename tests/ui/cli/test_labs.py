@@ -15,7 +15,7 @@ from tuchanka.base.errors import HostError
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.machines.recipe import Recipe
 from tuchanka.topology.load import default_text
-from tuchanka.ui.cli import access
+from tuchanka.ui.cli import interactive
 from tuchanka.ui.cli.output import sys
 
 STAGES = ("up", "create", "install", "setup")
@@ -310,7 +310,7 @@ def test_exec_passes_words_and_status_on(
         return subprocess.CompletedProcess(command, ended)
 
     assert made.run("power-on", "tuchanka2a").status == 0
-    monkeypatch.setattr(access.subprocess, "run", run)
+    monkeypatch.setattr(interactive.subprocess, "run", run)
     assert made.run("exec", "tuchanka2a", *words).status == status
     assert ran == [["echo", "tuchanka2a", *arrive]]
 
