@@ -134,7 +134,7 @@ def _table(seen: Sequence[ArchiveStatus]) -> Table:
             status.node,
             "-" if status.age_s is None else f"{status.age_s:.0f} s ago",
             size(status.waiting_bytes) if status.waiting else "-",
-            str(len(status.serving)),
+            "?" if status.problem and not status.serving else str(len(status.serving)),
             f"{last.kind}, {format_duration(time.time() - last.ended)} ago" if last else "-",
             f"{_time(first.ended)}" if first else "-",
         )
