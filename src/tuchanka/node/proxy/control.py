@@ -93,7 +93,18 @@ def run_pause_verb(names: ProxyNames, port: int, verb: str) -> bool:
 
 
 def try_login(names: ProxyNames, settings: Settings, port: int) -> str:
-    """Log in as a client does and run a query; return the error, or nothing."""
+    """Log in as a client does and run a query; return the error, or nothing.
+
+    PgBouncer keeps the error of its last login for the next client, however late, and only then tries again.
+    """
+    error = _log_in(names, settings, port)
+    if "server_login_retry" not in error:
+        return error
+    time.sleep(1)
+    return _log_in(names, settings, port)
+
+
+def _log_in(names: ProxyNames, settings: Settings, port: int) -> str:
     isolation = "set transaction isolation level read committed; "  # a standby refuses serializable
     query = f"{isolation}{FOR_TRANSACTION}select pg_is_in_recovery()"
     psql = ["psql", "-XAtqw", format_check_login(names, settings.address, port), "-c", query]
