@@ -227,8 +227,10 @@ def _explain_withheld_promotion(instance: InstanceState, copy: Copy, inspection:
     why = "it lacks the last WAL of the primary, which was shut down cleanly"
     if not inspection.lacks_last:
         why = "it was more than max_lag behind the primary, or not connected to it"
+        if instance.pair:
+            why = "it may lack commits that the primary has acknowledged alone"
     force_command = f"crm_attribute --node {copy.node} --name master-{instance.name} --update {ANYWAY}"
-    back = "bring the primary's node back ('tuchanka unstandby' or 'up')"
+    back = "bring the primary's node back ('tuchanka up', or 'tuchanka unstandby NODE' if it is in standby)"
     if inspection.has_damaged_wal:
         why = "WAL that it has confirmed to the primary is damaged"
         if instance.pair:  # it has become the sole copy
