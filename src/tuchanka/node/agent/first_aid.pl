@@ -397,10 +397,12 @@ sub wait_for_probes {
 # Returns the error, or an empty string.
 sub write_probe_file {
     my ( $path, $file ) = "$_[0]/$PROBE_FILE";
-    my $written = open( $file, '>', $path ) ? syswrite $file, "\0" x 65536 : undef;
+    my $is_open = open $file, '>', $path;
+    my $written = $is_open ? syswrite $file, "\0" x 65536 : undef;
     $! = $ENOSPC if defined $written && $written < 65536;    # a partial write sets no error
     my $error = ( $written // 0 ) == 65536 && sync_file($file) ? '' : "$!";
-    $error .= ' for another file (df --inodes)' if !defined $written && $! == $ENOSPC;
+    $error .= ' for another file (df --inodes)' if !$is_open && $! == $ENOSPC;
+    $error .= " in $WAL" if $error && $_[0] eq $WAL;
     unlink $path;
     return $error;
 }

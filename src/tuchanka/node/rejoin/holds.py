@@ -57,7 +57,7 @@ async def find_damage(machine: Runner, settings: NodeSettings) -> str:
     file, because the journal may not survive a reset.
     """
     if Path(files.STORAGE_FAILED).exists():
-        return "its storage has failed a write"
+        return "its storage has failed a write, whose error is among the events"
     age_s = state.measure_age(files.WANTED)
     worked_at = time.time() - (age_s if math.isfinite(age_s) else 0)  # an administrator has just stopped the node
     search = f"journalctl --quiet --output=cat --priority=err --since=@{worked_at:.0f} --identifier=postgres-$0"
