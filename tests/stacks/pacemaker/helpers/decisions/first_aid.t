@@ -155,7 +155,7 @@ table \&count_late => { acts => 'waitpid' }, [ 'a silent probe is late', '= 1' ]
 
 table write_probe_file => {},
     [ 'the probe leaves nothing',         '=',                           args => ['data'] ],
-    [ 'a full disk is reported',          '= No space*inodes)', args => ['data'], before => sub { symlink '/dev/full', 'data/pgsql_tmp.first-aid' } ],
+    [ 'a full disk is reported',          '= No space left on device',   args => ['data'], before => sub { symlink '/dev/full', 'data/pgsql_tmp.first-aid' } ],
     [ 'a partial write is a full disk',   '= No space left on device',   args => ['data'], syswrite => 4096 ],
     [ 'the error is reported',            '= No such file or directory', args => ['missing'] ];
 
