@@ -149,7 +149,7 @@ class ClusterWatch:
     async def look_at_once(self, inform: Callable[[str], None]) -> Seen:
         """Return the clusters' status; if a node is overloaded, from the monitors' stored reports where valid.
 
-        Otherwise the nodes are probed; while that waits for an overloaded node, ``inform`` gets a preliminary
+        Otherwise the nodes are probed; if a node is overloaded or the probes are slow, ``inform`` gets a preliminary
         summary. A probe that is slow on an idle node points to a fault, so no report hides that probe.
         """
         reading = asyncio.create_task(self._refresh_monitor_reports([*chain(*self._machines.values())]))
@@ -162,17 +162,18 @@ class ClusterWatch:
                 loads = [record.observation.is_overloaded for name, record in self._kept.items() if is_node(name)]
                 if is_done and any(loads) and (from_reports := await self._recall()):
                     return from_reports
-                is_late = is_done or time.monotonic() > late_at
-                if is_late and any(loads) and not has_informed:
+                is_slow = time.monotonic() > late_at
+                has_summary = is_done or bool(self._kept)
+                if not has_informed and has_summary and (is_slow or (is_done and any(loads))):
                     has_informed = True
                     for cluster in self.chosen:
                         if summary := describe_service(cluster, self._kept):
                             inform(f"{cluster.name}: {summary}; waiting for the details")
-                if is_late or not all(loads):
+                if is_done or is_slow or not all(loads):
                     fresh = fresh or asyncio.create_task(self.look_twice(reads_kept=False))
                 if is_done and fresh:
                     reading.result()
-                    return await fresh
+                    await asyncio.wait([fresh], timeout=None if has_informed else late_at - time.monotonic())
             return fresh.result()
         finally:
             tasks = [task for task in (reading, fresh) if task and task.cancel()]

@@ -33,7 +33,8 @@ STANDBY = Observation({"krogan2": CopyNews("standby", streams=True)}, 999, 900)
     ("changes", "probes_s", "age_s", "is_told"),
     [
         ({}, 30, 100, False),
-        ({"is_overloaded": False}, 30, None, False),
+        ({"is_overloaded": False}, 1, None, False),
+        ({"is_overloaded": False}, 30, None, True),
         ({"reported_at": 0}, 30, None, True),
         ({"reported_at": 500}, 30, None, True),
         ({"sampled_at": 980}, 30, None, False),
