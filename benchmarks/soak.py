@@ -4,10 +4,12 @@
 
 ``README.md`` describes the method. The run rests before a node would reach its limit of rejoins.
 
-The exit status is 1 if a commit is lost, a check fails, an incident is not notified, or the pair needs a command for
-another reason than a documented limit. Each stop for a person is listed and then repaired. ``DIR`` gets the rounds,
-the samples, the messages, the journals and ``figures.json``; the file ``DIR/stop`` ends the faults early. Only a run
-of the full length on a quiet host is recorded. ``--smoke`` goes through all parts in a few minutes.
+The exit status is 1 if a commit is lost, a read is stale, a check fails, an incident is not notified, or the pair
+needs a command for another reason than a documented limit.
+
+Each stop for a person is listed and then repaired. ``DIR`` gets the rounds, the samples, the messages, the journals
+and ``figures.json``; the file ``DIR/stop`` ends the faults early. Only a run of the full length on a quiet host is
+recorded. ``--smoke`` goes through all parts in a few minutes.
 """
 
 import argparse
@@ -27,6 +29,7 @@ from pair_trials import PINNED_RATE, count_lost
 from pairs import PACEMAKER
 from pgbench import changed
 from results import LOAD, record, watch_host
+from soak_clients import DATABASE, OWNER, PASSWORD, StockClients, run_stock_clients
 from soak_copies import (
     Moment,
     Recovery,
@@ -55,8 +58,10 @@ from tuchanka.measure.ranges import length
 from tuchanka.trials.campaign.loaded import TrialHabits, loaded
 from tuchanka.trials.campaign.pinned import Writer, write_to
 
-DISTANT = changed(PACEMAKER, [("[network]\n", "[network]\nround_trip_ms = 10\nbandwidth_mbit = 400\n")])
-TOPOLOGY = f"""{DISTANT}\
+DISTANCE = ("[network]\n", "[network]\nround_trip_ms = 10\nbandwidth_mbit = 400\n")
+PROXIES = ("primary_vip", 'proxy.machines = ["tuchanka2a", "tuchanka2b"]\nproxy.pooling = "transaction"\nproxy.vip')
+TOPOLOGY = f"""{changed(PACEMAKER, [DISTANCE, PROXIES])}\
+databases.{DATABASE}.owner = "{OWNER}"
 settings = {{ max_connections = 400, max_prepared_transactions = 10 }}
 
 [clusters.tuchanka2.replicas.reports]
@@ -89,6 +94,8 @@ class Totals:
     rounds: list[Round] = field(default_factory=list)
     acknowledged: int = 0
     lost: int = 0
+    reads: int = 0
+    stale: int = 0
     checks: int = 0
     findings: list[str] = field(default_factory=list)
     samples: list[Sample] = field(default_factory=list)
@@ -114,6 +121,13 @@ class Totals:
                 texts = filter(None, (*event.corruptions, event.problem))
                 self.findings += [f"pg_amcheck on {event.node}: {text}" for text in texts]
 
+    async def add_stock_clients(self, clients: StockClients) -> None:
+        self.acknowledged += len(clients.list_ids("committed", "warned"))
+        self.lost += await clients.count_lost()
+        self.reads, self.stale = len(clients.list_ids("read", "stale")), len(clients.list_ids("stale"))
+        if not self.reads:
+            self.findings.append("the stock clients have read nothing")
+
     def summarize(self) -> dict[str, dict[str, dict[str, str]]]:
         """Return the tables for Figures."""
         expected, missing, surplus = self.recovery or ("unknown",) * 3
@@ -125,6 +139,8 @@ class Totals:
             "missing notifications": sum(len(done.untold) for done in self.rounds),
             "commits acknowledged": self.acknowledged,
             "commits lost": self.lost,
+            "reads on a primary": self.reads,
+            "stale reads": self.stale,
             "checks of the data": self.checks,
             "findings": len(self.findings),
             "PITR: acknowledged commits compared": expected,
@@ -147,6 +163,7 @@ class Soak:
     totals: Totals
     client: Client
     writers: list[Writer]
+    stock: StockClients
     faults_end: float
     targets: list[tuple[Moment, list[Event]]] = field(default_factory=list)
 
@@ -164,9 +181,11 @@ class Soak:
         await rest(lab, until)
         while self.has_more_faults() and time.monotonic() < until:
             rounds.append(result := Round(len(rounds) + 1, lab.topology.clusters[0].name))
+            stale = len(self.stock.list_ids("stale"))
             try:
                 await run_round(lab, self.client, result, self.wanted)
-                result.lost = await count_lost(self.writers)
+                result.lost = await count_lost(self.writers) + await self.stock.count_lost()
+                result.stale = len(self.stock.list_ids("stale")) - stale
                 if not result.waited:  # otherwise the repair is under way, and the next comparison covers it
                     self.totals.add_check(await check_standby(lab, *await find_roles(lab)))
                 await rest(lab, until)
@@ -213,7 +232,9 @@ async def run_soak(lab: Lab, wanted: argparse.Namespace, totals: Totals) -> None
         writers = [await start(write_to(lab, cluster, instance, node.address, PINNED_RATE)) for node in cluster.nodes]
         client = await start(run_client(lab))
         writers.append(client.writer)
-        soak = Soak(lab, wanted, totals, client, writers, time.monotonic() + 60 * wanted.minutes * (1 - CALM_SHARE))
+        stock = await start(run_stock_clients(lab, wanted.out / "stock-clients.log"))
+        faults_end = time.monotonic() + 60 * wanted.minutes * (1 - CALM_SHARE)
+        soak = Soak(lab, wanted, totals, client, writers, stock, faults_end)
         for number in count(1):
             if await soak.play_mix(number):
                 break
@@ -222,6 +243,7 @@ async def run_soak(lab: Lab, wanted: argparse.Namespace, totals: Totals) -> None
     totals.findings += [f"{machine} has no recent sample of its daemons" for machine in unsampled]
     totals.acknowledged += sum(len(writer.acknowledged) for writer in writers)
     totals.lost += await count_lost(writers)
+    await totals.add_stock_clients(stock)
     totals.add_check(await check_archive(lab))
     # A late target makes the recovery cross many timelines.
     target, events = Random(wanted.seed).choice(soak.targets[len(soak.targets) // 2 :])  # noqa: S311 - repeatable
@@ -257,7 +279,7 @@ def main() -> int:
     wanted.load = wanted.load or Load.of(SMOKE_LOAD if wanted.smoke else FULL_LOAD)
     if wanted.smoke and not wanted.fault:
         wanted.fault = [INTERRUPTED]
-    with create_lab(wanted.out, TOPOLOGY) as lab:
+    with create_lab(wanted.out, TOPOLOGY, **{OWNER: PASSWORD}) as lab:
         try:
             asyncio.run(run_soak(lab, wanted, totals))
         except TuchankaError as error:
@@ -277,7 +299,7 @@ def main() -> int:
     elif is_standard and totals.has_full_length and totals.recovery is not None:
         for table, rows in tables.items():
             record(table, "benchmarks/soak.py", rows)
-    return int(bool(totals.lost or totals.findings) or any(done.is_bad for done in totals.rounds))
+    return int(bool(totals.lost or totals.stale or totals.findings) or any(done.is_bad for done in totals.rounds))
 
 
 if __name__ == "__main__":

@@ -45,14 +45,19 @@ HOLD_S, BOOT_S, WORK_S, NOTIFY_S = (3.0, 30.0), (0.0, 45.0), 90.0, 180.0
 
 @dataclass
 class Round(Result):
-    """``cuts`` are the programs that a power cut has interrupted, and ``untold`` the missing notifications."""
+    """``cuts`` are the programs that a power cut has interrupted, and ``untold`` the missing notifications.
+
+    ``stale`` counts the reads on a primary that lacked an acknowledged commit.
+    """
 
     cuts: list[str] = field(default_factory=list)
     untold: list[str] = field(default_factory=list)
+    stale: int = 0
 
     @property
     def is_bad(self) -> bool:
-        return bool(self.lost or self.failed or self.untold or (self.waited and not LIMITS.search(self.waited)))
+        is_stranded = self.waited and not LIMITS.search(self.waited)
+        return bool(self.lost or self.stale or self.failed or self.untold or is_stranded)
 
 
 async def read_files(lab: Lab, path: str) -> dict[str, str]:

@@ -96,10 +96,16 @@ class Client:
 
 
 @contextmanager
-def create_lab(folder: Path, topology: str) -> Iterator[Lab]:
-    """Give a new lab, whose nodes may rejoin although the lab is locked. Like a command, wait for a slow node."""
+def create_lab(folder: Path, topology: str, **passwords: str) -> Iterator[Lab]:
+    """Give a new lab, whose nodes may rejoin although the lab is locked. Like a command, wait for a slow node.
+
+    ``passwords`` are those of declared roles.
+    """
     folder.mkdir(parents=True)
     (folder / "topology.toml").write_text(topology, encoding="utf-8")
+    for role, password in passwords.items():
+        (file := folder / f"{role}.password").touch(0o600)
+        file.write_text(password, encoding="utf-8")
     try:
         tuchanka(folder / "lab", "--topology", str(folder / "topology.toml"), "up")
         with lock_lab(Call(lab=folder / "lab")) as lab, wait_for_slow_machines(STRETCHES):

@@ -15,8 +15,7 @@ from contextlib import suppress
 
 import psycopg
 
-LOGIN = "user=client password=client dbname=postgres connect_timeout=2 tcp_user_timeout=10000"
-LOGIN += " keepalives_idle=2 keepalives_interval=1"
+LOGIN = "user=client password=client connect_timeout=2 tcp_user_timeout=10000 keepalives_idle=2 keepalives_interval=1"
 INSERT = "insert into impatient values ({}) on conflict do nothing"
 IDS, LATEST = itertools.count(time.time_ns() // 1000), [0]
 Connection = psycopg.Connection[tuple[bool, ...]]
@@ -89,6 +88,7 @@ def repeat(job: Callable[[Connection, float], None], address: str, seconds: floa
 
 
 if __name__ == "__main__":
+    os.environ.setdefault("PGDATABASE", "postgres")
     cancel_s = float(sys.argv[1])
     jobs = (read, write_and_cancel, *((write_in_procedure, write_and_retry) if cancel_s else ()))
     for job, address in itertools.product(jobs, sys.argv[2:]):
