@@ -234,7 +234,8 @@ def test_an_archive_jobs_and_an_instance_come_and_that_goes_again(growing: Chang
     wait_for(lambda: '"succeeded"' in lab.run("jobs", "--json", status=None).stdout, "the job", every=2)
     growing.apply(TWO + SERVICES + BOOKS)
     lab.run("archive", "backup", "books", seconds=UP_S)
-    growing.apply(TWO + SERVICES, "--prune")
+    growing.apply(TWO + SERVICES.replace('"tick"', '"tock"'), "--prune")
+    assert lab.sql(growing.find_primary(), "select jobname from cron.job where jobname like 't_ck'") == "tock"
     kept = json.loads(lab.run("forget", "--yes", "--json").stdout)["copies"]
     assert {copy["machine"] for copy in kept} == {"pga", "pgb"}
     assert lab.execute("pga", "ls", "/var/lib/postgresql/17") == "shop"

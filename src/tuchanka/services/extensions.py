@@ -95,6 +95,13 @@ def created(instance: Instance) -> tuple[Sql, ...]:
     )
 
 
+def render_job_removal(old: Instance, new: Instance) -> str:
+    """Return the statements that unschedule the jobs which only ``old`` has, unless they are gone already."""
+    removed = {job.name for job in old.jobs} - {job.name for job in new.jobs}
+    query = "select cron.unschedule(jobid) from cron.job where jobname = {} and username = user;\n"
+    return "".join(query.format(literal(name)) for name in sorted(removed))
+
+
 def scheduled(job: Job) -> str:
     """Return the statement that schedules a pg_cron job, or updates the job of that name."""
     words = ",".join(map(literal, (job.name, job.schedule, job.command, job.database)))

@@ -59,6 +59,8 @@ def _find_alternative(change: KeyChange, applied: Topology, desired: Topology) -
             is_same = map_instances(applied)[name].paths.storage == map_instances(desired)[name].paths.storage
             hint = "add an instance with that directory, and copy the data with 'tuchanka move'"
             alternative = "" if is_same else hint
+        case "services" if _removes_extension(applied, desired):
+            alternative = "databases may use a removed extension, so keep it in 'extensions'"
         case "members" | "services":
             list_objections = _list_member_objections if change.kind == "members" else _list_service_objections
             why = next(list_objections(change.key, applied, desired), "")
@@ -195,13 +197,11 @@ def _list_service_objections(key: str, applied: Topology, desired: Topology) -> 
         yield "apply can remove only the machines of proxies and of the repository"
     if key.startswith("accounts.") and "accounts" in _list_services(applied) and applied.environment.owns_machines:
         yield "a lab's accounts are fixed when the lab is created"
-    desired_instances = map_instances(desired)
-    for name, instance in map_instances(applied).items():
-        new = desired_instances.get(name, instance)
-        if not {*instance.extensions} <= {*new.extensions}:
-            yield "databases may use the extension"
-        if not {job.name for job in instance.jobs} <= {job.name for job in new.jobs}:
-            yield "apply can't remove a job (use cron.unschedule())"
+
+
+def _removes_extension(applied: Topology, desired: Topology) -> bool:
+    old, new = map_instances(applied), map_instances(desired)
+    return any({*old[name].extensions} - {*new[name].extensions} for name in old.keys() & new.keys())
 
 
 def _list_image_objections(applied: Topology, desired: Topology) -> Iterator[str]:

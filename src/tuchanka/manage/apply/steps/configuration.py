@@ -19,6 +19,7 @@ from tuchanka.manage.operations import up, update
 from tuchanka.node.postgres.psql import psql
 from tuchanka.services import exporters, registry
 from tuchanka.services.base import Sql
+from tuchanka.services.extensions import render_job_removal
 from tuchanka.services.proxy.service import render_removal
 from tuchanka.topology.types import Cluster, Topology
 
@@ -205,6 +206,7 @@ def find_new_sql(desired: Topology, applied: Topology, instance: str, passwords:
     """
     new, old = (topology.cluster_with_instance(instance).instance(instance) for topology in (desired, applied))
     removal = render_removal(old, new) + (exporters.DROP_ROLE if applied.metrics and not desired.metrics else "")
+    removal += render_job_removal(old, new)
     needed = (*registry.sql(desired, new, passwords), Sql("postgres", removal))
     done = registry.sql(applied, old, defaultdict(str, passwords))  # a removed service has no password any more
     return [sql for sql in needed if sql.statements and sql not in done]
