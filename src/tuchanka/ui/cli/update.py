@@ -111,11 +111,9 @@ def reboot(
             else:
                 gaps = run_with_consent(call, partial(rolling_update.reboot_node, deployment, cluster, node))
         elif topology.machine(node) != topology.witness:
-            raise InputError(
-                "is neither a node nor the witness",
-                where=node,
-                hint="run 'tuchanka shut-down' and 'tuchanka power-on' instead",
-            )
+            in_lab = "run 'tuchanka shut-down' and 'tuchanka power-on' instead"
+            hint = in_lab if topology.environment.owns_machines else f"run 'systemctl reboot' on {node}"
+            raise InputError("is neither a node nor the witness", where=node, hint=hint)
         elif dry_run:
             run(refuse_without_spare_vote(deployment, node))
         else:

@@ -100,7 +100,7 @@ async def plan_hand_back(servers: Servers) -> HandBack:
     (cluster,), record, machine = topology.clusters, records[instance.name], servers.machine(str(instance.data_from))
     if instance.postgresql != record.version:
         what = f"was upgraded, and the single server's files are those of PostgreSQL {record.version}"
-        raise DeploymentError(what, where=instance.name, hint="keep the cluster, or move the data with pg_dump")
+        raise DeploymentError(what, where=instance.name, hint="use 'tuchanka leave' instead")
     await together(*(each.run(["true"]) for each in servers.machines_of((cluster,))))
     replicas = [node for node in instance.nodes if await _can_be_replica(servers.machine(node), instance, record)]
     planned = HandBack(cluster, instance, record, await is_handed_over(machine, record), tuple(replicas))
