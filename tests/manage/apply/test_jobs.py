@@ -4,6 +4,7 @@ import pytest
 
 from tests.manage.apply.test_proxies import THREE_MACHINES, list_steps
 from tuchanka.base.errors import TuchankaError
+from tuchanka.base.quoting import literal
 from tuchanka.manage.apply.steps.configuration import find_new_sql
 from tuchanka.services import registry
 from tuchanka.topology.load import parse
@@ -16,7 +17,7 @@ def test_a_removed_job_is_unscheduled():
     before, after = parse(CRON + JOB, "t"), parse(CRON, "t")
     assert "run service sql main" in list_steps(before, after)
     *_, removal = find_new_sql(after, before, "shop", dict.fromkeys(registry.secrets(after), "secret"))
-    assert "cron.unschedule(jobid) from cron.job where jobname = 'it''s'" in removal.statements
+    assert f"cron.unschedule(jobid) from cron.job where jobname = {literal("it's")}" in removal.statements
 
 
 def test_a_removed_extension_is_refused():
