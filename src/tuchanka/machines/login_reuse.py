@@ -8,6 +8,7 @@ import hashlib
 import os
 import socket
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -29,10 +30,12 @@ def reuse_logins() -> Iterator[None]:
 def locate_shared_socket(settings: str) -> Path | None:
     """Return the control socket for a server with these effective SSH ``settings``, if its login is to be reused.
 
-    That needs the private directory of the user's session, which cron and CI lack, and which root must not borrow.
+    That needs Linux, and the private directory of the user's session, which cron and CI lack, and which root must not
+    borrow.
     """
     directory = Path(os.environ.get("XDG_RUNTIME_DIR", ""))
-    if not (_IS_WANTED.get() and settings and directory.is_absolute() and directory.is_dir()):
+    is_possible = sys.platform == "linux" and directory.is_absolute() and directory.is_dir()
+    if not (_IS_WANTED.get() and settings and is_possible):
         return None
     rights = directory.stat()
     key = f"{Path('/proc/self/ns/net').readlink()} {settings}"
