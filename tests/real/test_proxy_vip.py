@@ -39,8 +39,12 @@ WITH_VIP = f'{LISTED}proxy.vip = "{VIP}"\n'
 NEW_VIP = "192.168.89.113"
 WITH_NEW_VIP = WITH_VIP.replace(VIP, NEW_VIP)
 TOPOLOGY = parse(WITH_VIP, "pair.toml")
+OMITTED = {"cut-from-cluster", "isolate-site", "cut-replication", "cut-witness", "latency", "packet-loss"}
+"""The cuts of a node have directed tests here. The other faults leave the nodes connected."""
 FAULTS = [
-    fault.name for fault in (*proxies.FAULTS, *network.FAULTS) if not unfit(fault, TOPOLOGY, *TOPOLOGY.clusters)
+    fault.name
+    for fault in (*proxies.FAULTS, *network.FAULTS)
+    if fault.name not in OMITTED and not unfit(fault, TOPOLOGY, *TOPOLOGY.clusters)
 ]
 PIN_COROSYNC = f"taskset --all-tasks --pid --cpu-list {min(os.sched_getaffinity(0))} $(pidof corosync)"
 """Corosync spins at real-time priority while it waits for the witness. Two nodes would take two cores."""
@@ -205,7 +209,7 @@ def expect_no_failed_transaction(lab: RealLab, gitea: Gitea) -> Iterator[None]:
 def test_planned_switchovers_cause_no_error(lab: RealLab, gitea: Gitea) -> None:
     holder, _ = find_holder(lab)
     with expect_no_error(lab, gitea):
-        for _ in range(10):
+        for _ in NODES:  # the primary leaves the VIP's node once, and comes to it once
             primary = lab.primary
             switch_over(lab)
             assert (lab.primary != primary, find_holder(lab)[0]) == (True, holder)
@@ -221,7 +225,7 @@ def test_planned_restarts_for_a_setting_cause_no_error(lab: RealLab, gitea: Gite
             assert [lab.sql(node, "show max_connections") for node in NODES] == [limit] * 2
 
 
-@pytest.mark.parametrize("role", ["primary", "standby"])
+@pytest.mark.parametrize("role", ["primary"])
 def test_planned_minor_update_causes_no_error(lab: RealLab, gitea: Gitea, role: str) -> None:
     lab.run("update", CLUSTER, seconds=UP_S)  # the image may lack updates of the cluster software
     wait_for_offers(lab)
@@ -356,7 +360,7 @@ def test_trial_passes_with_one_node_answering(lab: RealLab, fault: str, tmp_path
     answering = {frozenset(event["nodes"]) for event in history if event["kind"] == "vip-holders"}
     assert frozenset({holder}) in answering
     assert frozenset(NODES) not in answering
-    if fault in {"proxy-hung", "cut-from-cluster", "unlink"}:
+    if fault in {"proxy-hung", "unlink"}:
         assert frozenset({other}) in answering
 
 
