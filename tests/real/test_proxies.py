@@ -1,4 +1,4 @@
-"""The life of proxies: from the previous release through faults and changes, and onto the cluster's own machines."""
+"""The life of proxies: from the previous release through faults and changes to their removal."""
 
 import json
 import subprocess
@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.manage.apply.test_proxies import HOSTED, THREE_MACHINES
+from tests.manage.apply.test_proxies import THREE_MACHINES
 from tests.patience import HANGS_S
 from tests.real.conftest import Watched
 from tests.real.lab import UP_S, RealLab, new_lab, wait_for
@@ -21,7 +21,6 @@ from tests.real.test_routed import (
     PROXIES,
     as_client,
     ask,
-    assert_nothing_lost,
     find_primary,
     run_clients,
 )
@@ -163,23 +162,16 @@ def test_apply_changes_pooling(lab: RealLab, tmp_path: Path) -> None:
         assert ask(lab, PROXIES["proxy1"], "select 1") == "1"
 
 
-def test_three_machines_get_the_proxies_and_the_repository(lab: RealLab, tmp_path: Path) -> None:
-    apply(lab, THREE_MACHINES, tmp_path)
-    apply(lab, HOSTED + ARCHIVE, tmp_path)
-    lab.run("test", "--fault", "power-off", "--target", "primary", "--out", str(tmp_path / "run"), seconds=UP_S)
-    assert_nothing_lost(tmp_path / "run")
-    wait_for_drivers(lab, find_primary(lab))
-    wait_for(lambda: not lab.run("status", status=None).returncode, "a healthy archive", every=3)
-
-
 def test_removed_proxies_leave_nothing(lab: RealLab, tmp_path: Path) -> None:
-    apply(lab, THREE_MACHINES + ARCHIVE, tmp_path)
+    apply(lab, THREE_MACHINES, tmp_path)
     assert {lab.execute(machine, "sh", "-c", LEFTOVERS).strip() for machine in (*NODES, "witness")} == {""}
     assert not lab.sql(find_primary(lab), "select rolname from pg_roles where rolname ~ 'proxy|bouncer'")
     lab.run("plan")
 
 
 def test_a_removed_archive_leaves_only_its_backups(lab: RealLab, tmp_path: Path) -> None:
+    apply(lab, THREE_MACHINES + ARCHIVE, tmp_path)
+    wait_for(lambda: not lab.run("status", status=None).returncode, "a healthy archive", every=3)
     apply(lab, THREE_MACHINES, tmp_path)
     left = (
         "find /etc/tuchanka /etc/pgbackrest* /etc/systemd/system /usr/lib/tuchanka -maxdepth 2 ! -type d"

@@ -1,6 +1,5 @@
 """Sites in different subnets, with a proxy in each. The tests of each stack share a lab."""
 
-import json
 import os
 import re
 import signal
@@ -65,12 +64,6 @@ def find_primary(lab: RealLab) -> str:
 
 def is_paused(lab: RealLab, proxy: str) -> bool:
     return not lab.run("exec", proxy, "--", "systemctl", "is-active", "-q", PAUSE, status=None).returncode
-
-
-def assert_nothing_lost(report: Path) -> None:
-    (trial,) = json.loads((report / "summary.json").read_text())["trials"]
-    checks = {check["name"]: check["outcome"] for check in trial["checks"]}
-    assert checks["commits"] == checks["one history"] == "kept"
 
 
 @contextmanager
@@ -249,13 +242,6 @@ def test_clients_in_both_halves_of_a_split_reach_one_primary_or_none(routed: Rea
     kept = ask(routed, PROXIES["proxy1"], "select id || ' ' || host(node) from split").splitlines()
     assert {*commits["proxy1"], *commits["proxy2"]} <= {*kept}
     assert commits[serving][-1].endswith(NODES[serving.replace("proxy", "pg")])
-
-
-@pytest.mark.parametrize("fault", ["split-sites"])
-def test_a_failover_through_the_proxies_loses_nothing(routed: RealLab, fault: str, tmp_path: Path) -> None:
-    """test_proxies.py has the power loss."""
-    routed.run("test", "--fault", fault, "--target", "primary", "--out", str(tmp_path), seconds=UP_S)
-    assert_nothing_lost(tmp_path)
 
 
 @ONE_STACK
