@@ -41,8 +41,12 @@ def apply_while_writing(bed: Bed, text: str) -> None:
     assert "nothing differs" in bed.tuchanka("plan").stdout
 
 
-@pytest.mark.parametrize("is_asynchronous", [True, False], ids=["asynchronous", "former pair"])
-@pytest.mark.parametrize("keeps_old", [False, True], ids=["to the new", "keeping the old"])
+# test_pair_upgrade.py updates a pair that keeps its keys.
+@pytest.mark.parametrize(
+    ("keeps_old", "is_asynchronous"),
+    [(False, True), (False, False), (True, True)],
+    ids=["to the new-asynchronous", "to the new-former pair", "keeping the old-asynchronous"],
+)
 def test_servers_of_the_previous_release_are_updated(tmp_path: Path, is_asynchronous: bool, keeps_old: bool) -> None:
     with new_pair_bed("new-defaults", tmp_path, "pg3") as bed:
         (tmp_path / "passphrase").write_text("only the owner knows it\n")
