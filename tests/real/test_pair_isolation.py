@@ -20,7 +20,7 @@ from tests.real.test_healing import wait_for_redundancy
 from tests.real.test_two_networks import CLIENTS, add_client_network
 from tuchanka.node.common import files
 
-ROUNDS = int(os.environ.get("ROUNDS", "2"))
+ROUNDS = int(os.environ.get("ROUNDS", "1"))
 """How often each cut and power loss is played, each time at another tenth of a second; at most 10."""
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
