@@ -4,7 +4,6 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from random import Random
 
 import pytest
 
@@ -19,13 +18,20 @@ from tests.real.test_healing import (
     wait_for_state,
 )
 from tests.real.test_pair_promise import MARKS
-from tests.stacks.pacemaker.states.boot_orders import STARTS, History, list_histories, may_serve
+from tests.stacks.pacemaker.states.boot_orders import History, may_serve
 from tuchanka.node.common import files
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
-RANDOM = Random(121)
-HISTORIES = [history for start in STARTS for history in RANDOM.sample(list_histories((start,), (1, 20)), 3)]
+HISTORIES = (
+    History("synchronous", ("a", "witness", "b", "network"), (20, 20, 1)),
+    History("synchronous", ("network", "a", "b", "witness"), (20, 1, 20)),
+    History("a alone", ("a", "network", "witness", "b"), (20, 1, 20)),
+    History("b alone", ("witness", "network", "a", "b"), (20, 1, 20)),
+    History("a rebuilding", ("b", "network", "a", "witness"), (20, 1, 1)),
+    History("a rebuilding", ("b", "witness", "network", "a"), (1, 1, 20)),
+)
+"""Each start occurs, and each part returns first and last. The simulation plays all orders."""
 HOLD = "/var/lib/hold"
 """While this file exists, no rewind and no base backup ends on its node."""
 HOLD_COPIES = f"""
