@@ -6,7 +6,7 @@ import pytest
 
 from tests.real.conftest import Watched
 from tests.real.lab import INSTANCE, RealLab, wait_for
-from tests.real.pairs import PATRONI, RECOMMENDED, start_pair
+from tests.real.pairs import PATRONI, start_pair
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -16,11 +16,8 @@ def accepts_writes(lab: RealLab, node: str) -> bool:
     return any(copy["node"] == node and copy["in_recovery"] is False for copy in instance["copies"])
 
 
-@pytest.mark.parametrize(
-    ("text", "verdict"),
-    [(RECOMMENDED, "which may have newer data"), (PATRONI, "i am not the healthiest node")],
-    ids=["pacemaker", "patroni"],
-)
+# test_boot_orders.py has this order under Pacemaker.
+@pytest.mark.parametrize(("text", "verdict"), [(PATRONI, "i am not the healthiest node")], ids=["patroni"])
 def test_a_former_primary_waits_for_its_successor(watched: Watched, tmp_path: Path, text: str, verdict: str) -> None:
     assert watched
     with start_pair(text, tmp_path) as lab:
