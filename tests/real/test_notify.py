@@ -8,14 +8,10 @@ import pytest
 
 from tests.conftest import ROOT
 from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, RealLab, Running, new_lab, wait_for
-from tests.topologies import HEALING, add_keys
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
 PAIR = (ROOT / "examples/pair.toml").read_text()
-PATRONI = add_keys(
-    PAIR, cluster=f'stack = "patroni"\npatroni = {{ profile = "tight", watchdog = "automatic" }}\n{HEALING}'
-)
 HOST, TOKEN = "192.168.88.254", "d41d8cd98f00"
 TABLES = f'[notify]\nurl_file = "hook.url"\n[metrics]\nclient_networks = ["{HOST}/32"]\n'
 TABLES += '[notify.receivers.ping]\nurl_file = "hook.url"\nevents = ["heartbeat"]\n'
@@ -53,17 +49,17 @@ def expect(receiver: Running, **members: str) -> dict[str, str]:
     return wait_for(find, f"the message {members}", seconds=240, every=0.5)
 
 
-@pytest.mark.parametrize(("plain", "at_first"), [(PAIR, ""), (PATRONI, TABLES)], ids=["pacemaker", "patroni"])
-def test_a_failover_and_an_alarm_are_notified(plain: str, at_first: str, tmp_path: Path) -> None:
+# test_incidents.py has the messages under Patroni.
+@pytest.mark.parametrize("plain", [PAIR], ids=["pacemaker"])
+def test_a_failover_and_an_alarm_are_notified(plain: str, tmp_path: Path) -> None:
     (first, second), down = NODES, tmp_path / "down"
     (tmp_path / "hook.url").write_text(f"http://{HOST}:8080/{TOKEN}\n")
     with new_lab() as lab:
-        run_with(lab, tmp_path, plain + at_first, "up")
+        run_with(lab, tmp_path, plain, "up")
         lab.started.append(receiver := Running(lab.argv_inside(sys.executable, "-c", RECEIVER, str(down))))
         wait_for(lambda: receiver.says("listening"), "the receiver")
-        if not at_first:
-            lab.refuse("notify", code="no-notify")
-            run_with(lab, tmp_path, plain + TABLES, "apply", "--yes", CLUSTER)
+        lab.refuse("notify", code="no-notify")
+        run_with(lab, tmp_path, plain + TABLES, "apply", "--yes", CLUSTER)
         lab.run("notify")
         for node in NODES:
             expect(receiver, event="test", node=node)
