@@ -129,6 +129,7 @@ def test_a_recovery_that_fails_after_the_stop_leaves_the_old_data_to_go_on_with(
     pair.run("archive", "verify", status=None)  # it withdraws the entries of the backups that are whole
 
 
+@on_pacemaker
 def test_an_archive_that_can_not_be_written_is_enough_for_a_recovery(pair: RealLab) -> None:
     target = have_accident(pair)
     pair.sql(pair.primary, "select pg_switch_wal()")
