@@ -129,7 +129,7 @@ def test_bare_servers_get_a_cluster_and_keep_what_is_their_owners(bed: Bed) -> N
     assert [copy["machine"] for copy in bed.json("forget", "--yes")["copies"]][:1] == ["pg1"]
 
 
-@on_lived_in
+@on_first
 def test_a_colleague_waits_and_then_changes_a_setting(bed: Bed) -> None:
     with start(bed, "heartbeat", "shop", "--duration", "1s") as looking:
         assert looking.wait() == 0
@@ -182,21 +182,21 @@ def test_a_reload_of_the_firewall_leaves_the_rules_for_vips(bed: Bed) -> None:
     wait_for(lambda: bed.on("pg1", tables) == before, "the same tables", every=1)
 
 
-@on_lived_in
+@on_first
 def test_a_drill_is_measured(bed: Bed, tmp_path: Path) -> None:
     (trial,) = bed.json("test", "--yes", "prod", "--out", str(tmp_path / "drill"))["trials"]
     sys.stdout.write(f"{trial}\n")
     assert (trial["fault"], trial["lost"]) == ("switchover", 0)
 
 
-@on_lived_in
+@on_first
 def test_an_empty_machine_replaces_the_witness(bed: Bed) -> None:
     bed.run(*BED, "wipe", "qw")
     bed.tuchanka(*APPLY)
     assert bed.json("status")[0]["healthy"]
 
 
-@on_lived_in
+@on_first
 def test_an_empty_machine_replaces_the_primary(bed: Bed) -> None:
     bed.tuchanka("psql", "shop", "--", "-c", "create table kept as select 42 as n")
     wait_for(
