@@ -31,7 +31,9 @@ TOPOLOGY = parse(TEXT, "pair.toml")
 # The faults of other services and of devices need their own labs: services/test_faults, test_routed, test_fencing.
 FITTING = [fault for fault in CATALOGUE.values() if not unfit(fault, TOPOLOGY, TOPOLOGY.cluster(CLUSTER))]
 POSSIBLE = [fault.name for fault in FITTING if not explain_unavailable(fault, kind(TOPOLOGY.provider).missing())]
-OWN_CHECKS = {"accident": {"point in time"}, "total-loss": {"lost log"}}
+OWN_CHECKS = {"accident": {"point in time"}, "total-loss": {"lost log"}, "cut-from-cluster": {"changes"}}
+RESETS = {"network-outage": 0, "cut-from-cluster": 0, "kill-sbd": 1}
+"""A node is reset only if it cannot withdraw."""
 
 
 @pytest.fixture(scope="module")
@@ -54,18 +56,25 @@ def test_a_campaign_takes_every_possible_fault_by_default(started: RealLab) -> N
     assert {trial["fault"] for trial in planned["trials"]} == listed == set(POSSIBLE)
 
 
+def count_boots(lab: RealLab) -> int:
+    return sum(lab.supervisor_said(node).count("booted") for node in NODES)
+
+
 @pytest.mark.parametrize("fault", omit_included_faults(POSSIBLE))
 def test_the_pair_recovers(pair: RealLab, tmp_path: Path, fault: str) -> None:
     if CATALOGUE[fault].family == "network":  # without a command between them, three cuts are a flapping link
         pair.run("maintenance", "off", CLUSTER)
     wait_until_settled(pair)
-    primary = pair.primary
+    primary, boots = pair.primary, count_boots(pair)
     trial = run_trial(pair, fault, tmp_path, *(("--load", LOAD) if LOAD else ()))
     assert not trial["uncounted"]
     assert not trial["lost"] or "commits" in CATALOGUE[fault].exempt, trial["failures"]
     assert trial["recovered"], trial["failures"]
     assert OWN_CHECKS.get(fault, set()) <= {check["name"] for check in trial["checks"] if check["outcome"] == "kept"}
     assert trial["unattended"] or CATALOGUE[fault].needs_command
+    if fault in RESETS and not LOAD:
+        assert trial["redundancy_s"] > 0
+        assert count_boots(pair) == boots + RESETS[fault]
     assert pair.state()["problems"] == []
     check_messages(pair, fault, primary, tmp_path)
     check_outages(pair, tmp_path)

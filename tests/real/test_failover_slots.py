@@ -6,7 +6,6 @@ import re
 import sys
 import time
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
@@ -115,13 +114,6 @@ def test_a_plain_slot_is_named_and_then_dropped_and_nothing_holds_back_vacuum(pa
     wait_for(lambda: "plain" not in pair.sql(primary, LOGICAL), "the slot's removal", every=1)
     pair.sql(standby, "create table queue as select generate_series(1, 500); delete from queue")
     wait_for(lambda: ", 0 are dead" in pair.sql(standby, "vacuum verbose queue"), "VACUUM", every=1)
-
-
-@pytest.mark.parametrize("pair", [RECOMMENDED], ids=["pacemaker"], indirect=True)
-def test_a_trial_checks_its_consumer(pair: RealLab, tmp_path: Path) -> None:
-    pair.run("test", "--fault", "cut-from-cluster", "--target", "primary", "--out", str(tmp_path), seconds=UP_S)
-    (trial,) = json.loads((tmp_path / "summary.json").read_text())["trials"]
-    assert {check["name"]: check["outcome"] for check in trial["checks"]}["changes"] == "kept"
 
 
 def test_apply_removes_and_adds_the_key_without_a_restart(pair: RealLab) -> None:
