@@ -16,7 +16,6 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="real servers need roo
 
 SAMPLE = (11, 12, 28, 96, 277, 456, 779)
 """These seeds add the faults, reactions and mishaps that the recorded histories lack."""
-IN_LAB = (draw_history(11), *FOUND)
 DAYS = (*FOUND, *map(draw_history, SAMPLE), *ONCE_WRONG)
 Search = Callable[[int], Result]
 
@@ -72,6 +71,6 @@ def test_a_day_on_plain_servers(plain_servers: Search, history: History, tmp_pat
 @pytest.mark.lab
 @pytest.mark.apart
 @pytest.mark.long
-@pytest.mark.parametrize("history", IN_LAB, ids=name_day)
+@pytest.mark.parametrize("history", FOUND, ids=name_day)
 def test_a_day_in_a_lab(one_lab: Search, history: History) -> None:
     check_day(one_lab(history.seed))
