@@ -6,7 +6,7 @@ from typing import Protocol
 
 from tuchanka.api.call import Call
 from tuchanka.api.opening import load_applied, lock_lab, lock_servers, open_lab, open_servers
-from tuchanka.api.planning import Proposal, prepare_change, warn_of_slot_losses
+from tuchanka.api.planning import Proposal, prepare_change, warn_of_losses
 from tuchanka.api.running import run
 from tuchanka.base.errors import DeploymentError, InputError
 from tuchanka.cluster.consent import ACCEPTED, Loss
@@ -297,7 +297,7 @@ class _Change:
         work = decide_steps(
             survey.plan, *topologies, take_over=options.take_over, prune=options.prune, renew=options.renew
         )
-        plan, losses = run(warn_of_slot_losses(self.deployment, survey.plan, work.steps))
+        plan, losses = run(warn_of_losses(self.deployment, survey.plan, work.steps))
         last = list_replica_steps(survey.plan)
         clusters = dict.fromkeys(
             (*work.clusters, *(survey.topology.find_replica(step.machine)[0].name for step in last))

@@ -39,6 +39,7 @@ from tuchanka.manage.apply.steps.base import ShownStep, Step
 from tuchanka.manage.apply.steps.machines import list_replica_steps
 from tuchanka.manage.apply.transition import make_transition
 from tuchanka.manage.apply.watchdogs import plan_with_watchdogs
+from tuchanka.postgres.unlogged import describe_unlogged
 from tuchanka.topology.differ import differences
 from tuchanka.topology.types import Topology
 
@@ -88,12 +89,12 @@ def plan_changes(call: Call) -> Proposal:
                 run(rehearse_work(make_transition(deployment, survey.topology), survey.plan, work, progress))
         except TuchankaError as error:
             return Proposal(survey.topology, add_missing_dependency(survey.plan, error), work.steps, str(error))
-    plan, _ = run(warn_of_slot_losses(deployment, survey.plan, work.steps))
+    plan, _ = run(warn_of_losses(deployment, survey.plan, work.steps))
     return Proposal(survey.topology, plan, (*work.steps, *list_replica_steps(survey.plan)))
 
 
-async def warn_of_slot_losses(deployment: Deployment, plan: Plan, steps: Sequence[Step]) -> tuple[Plan, set[Loss]]:
-    """Return the plan with a warning for each logical slot that the steps endanger, and the certain losses.
+async def warn_of_losses(deployment: Deployment, plan: Plan, steps: Sequence[Step]) -> tuple[Plan, set[Loss]]:
+    """Return the plan with warnings of the logical slots and unlogged tables at risk, and the certain slot losses.
 
     A confirmation of that plan accepts those losses. ``apply`` waits for a slot that is still being synchronized.
     """
@@ -107,6 +108,12 @@ async def warn_of_slot_losses(deployment: Deployment, plan: Plan, steps: Sequenc
                 losses.add(loss)
             what = f"the primary moves, and its logical slot {slot.name} {slot.says}"
             warnings.append(Problem(instance.name, what, hint, "warning"))
+        primary = plan.primaries.get(instance.name, "")
+        if primary in vacated and (
+            names := await describe_unlogged(deployment.machine(primary), instance.paths, instance.port)
+        ):
+            what = f"the primary moves, which empties these unlogged tables or sequences: {names}"
+            warnings.append(Problem(instance.name, what, "make them logged to keep their rows", "warning"))
     return replace(plan, warnings=tuple(warnings)), losses
 
 

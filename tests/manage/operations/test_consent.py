@@ -18,7 +18,7 @@ from tests.stacks.pacemaker.test_restore_method import DIVERGED
 from tests.stacks.pacemaker.views import changed, plan_for
 from tuchanka.api.call import Call, Frontend
 from tuchanka.api.operating import run_with_consent
-from tuchanka.api.planning import warn_of_slot_losses
+from tuchanka.api.planning import warn_of_losses
 from tuchanka.base.errors import NotConfirmed
 from tuchanka.base.runner import Completed
 from tuchanka.cluster import logical_slots
@@ -180,9 +180,17 @@ def test_an_automatic_failback_ends_no_slot_without_consent(monkeypatch: pytest.
 
 def test_the_plan_that_removes_a_primarys_node_names_the_slot_that_its_confirmation_gives_up():
     steps = [LeaveCluster(PRIMARY, CLUSTER.name)]
-    plan, accepted = clock.run(warn_of_slot_losses(make_lab(PLAIN_SLOT), Plan(), steps))
+    plan, accepted = clock.run(warn_of_losses(make_lab(PLAIN_SLOT), Plan(), steps))
     assert ["logical slot feed" in warning.what for warning in plan.warnings] == [True]
     assert accepted == {Loss("slot", "krogan2", "feed")}
+
+
+def test_the_plan_that_moves_a_primary_names_its_unlogged_tables(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr("tuchanka.api.planning.describe_unlogged", AsyncMock(return_value="shop.public.locks"))
+    for node, count in ((PRIMARY, 1), (NODE, 0)):
+        plan = Plan(primaries={INSTANCE.name: PRIMARY})
+        plan, _ = clock.run(warn_of_losses(make_lab(), plan, [LeaveCluster(node, CLUSTER.name)]))
+        assert ["shop.public.locks" in warning.what for warning in plan.warnings] == [True] * count
 
 
 def test_a_drill_names_the_slots_and_the_commits_that_its_failovers_may_lose():
