@@ -413,7 +413,7 @@ def describe_pairs(state: ClusterState) -> Iterator[str]:
             at_least = "at least " if len(times) < len(instance.copies) else ""
             line = f"{instance.name} ran alone for {at_least}{total_s} s in all"
             last = max(times, key=lambda time: time.ended)
-            if last.ended:
+            if last.ended and not at_least:  # a silent node may have run alone later
                 end = datetime.fromtimestamp(last.ended, UTC)
                 line += f"; last for {last.last_s} s, until {end:%Y-%m-%d %H:%M} UTC"
             yield line

@@ -105,10 +105,11 @@ def _nodes(state: ClusterState) -> Table:
     table = make_table("node", "site", "machine", "cluster", "watchdog", "failures")
     for node in state.nodes:
         failures = ", ".join(f"{resource} {count}" for resource, count in node.failures.items())
+        power = "unknown" if node.why_silent else node.power
         table.add_row(
             node.name,
             node.site,
-            Text(node.power, "" if node.power == "on" else "red"),
+            Text(power, "" if power == "on" else "red"),
             _membership(node, known=state.known),
             Text(node.watchdog, "" if node.watchdog == "armed" else "yellow"),
             Text(failures or "-", "red" if node.lasting else ""),

@@ -100,13 +100,14 @@ def test_the_time_alone_adds_up_from_the_keepers_files(tmp_path: Path, monkeypat
     assert (alone.total_s // 3600, alone.last_s // 3600, alone.ended > 0) == (7, 2, True)
 
 
-@pytest.mark.parametrize(("nodes", "total"), [((A, B), "150"), ((A,), "at least 75")])
+@pytest.mark.parametrize(
+    ("nodes", "total"),
+    [((A, B), "150 s in all; last for 12 s, until 1970-01-01 00:01 UTC"), ((A,), "at least 75 s in all")],
+)
 def test_status_tells_the_time_alone(nodes: tuple[str, ...], total: str):
     pair = judge_pair(instance("primary"), dict.fromkeys(nodes, replace(READY, time_alone=TimeAlone(75, 12, 60))))
     state = SimpleNamespace(instances=[replace(instance("primary"), pair=pair)], running=True, known=True)
-    assert [*describe_pairs(state)][
-        -1
-    ] == f"shop ran alone for {total} s in all; last for 12 s, until 1970-01-01 00:01 UTC"
+    assert [*describe_pairs(state)][-1] == f"shop ran alone for {total}"
 
 
 def plan(a: Found, b: Found):
