@@ -76,7 +76,7 @@ def words(gap: Gap) -> str:
         writes = "write outage unknown (the heartbeat stalled)"
     if "reads" in gap.unobserved:
         reads = "read outage unknown"
-    counts = f"{gap.acknowledged} commits acknowledged, {gap.lost} of them lost, {gap.indeterminate} unclear"
+    counts = f"{gap.acknowledged} test commits acknowledged, {gap.lost} of them lost, {gap.indeterminate} unclear"
     counts += f", {gap.warned} acknowledged with a warning" if gap.warned else ""
     return f"{writes}, {reads}; {counts}"
 
