@@ -33,7 +33,7 @@ def test_another_file_of_the_same_meaning_does_not_differ():
             "[clusters.tuchanka2]\npostgresql = 16",
             "clusters.tuchanka2.instances.krogan2.postgresql: was 17, is now 16",
         ),
-        ('memory = "1GiB"', 'memory = "2GiB"', "machine.memory: was 1073741824, is now 2147483648"),
+        ('memory = "1GiB"', 'memory = "2GiB"', 'machine.memory: was "1GiB", is now "2GiB"'),
         ("# watchdog_s = 3 ", "watchdog_s = 4 ", "timing.watchdog_s: was absent, is now 4"),
         ("# shared_buffers", "shared_buffers", '{4}.settings.shared_buffers: was absent, is now "256MB"'),
         (

@@ -25,6 +25,10 @@ LEFT_OUT = (
     "number",
 )
 NEWS = 3
+SECONDS = {"d": 86400, "h": 3600, "m": 60, "s": 1}
+BYTES = {"TiB": 2**40, "GiB": 2**30, "MiB": 2**20, "KiB": 2**10}
+UNITS = {"Duration": SECONDS, "Wait": SECONDS, "Size": BYTES, "Lag": BYTES}
+"""A key's type of value → its units, the largest first."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +71,16 @@ def _fields(was: Any, now: Any, path: str, inherited: ChangeKind) -> Iterator[Ke
             declared = key_of(field) or Key("")
             inner = declared.all_keys or inherited
             key = KeyChange(path + (declared.called or field.name), "", declared.change or inner, declared.hint)
-            yield from _values(getattr(was, field.name), getattr(now, field.name), key, inner, field.name)
+            before, after = (_add_unit(getattr(table, field.name), declared.value) for table in (was, now))
+            yield from _values(before, after, key, inner, field.name)
+
+
+def _add_unit(value: Any, value_type: str) -> Any:
+    """Return seconds or bytes as the file has them, such as "30d"; any other value stays."""
+    units = UNITS.get(value_type, {}).items() if isinstance(value, int) else ()
+    return next(
+        (f"{value // size}{unit}" for unit, size in units if value % size == 0 and size <= (value or 1)), value
+    )
 
 
 def _values(was: Any, now: Any, key: KeyChange, inner: ChangeKind, name: str = "") -> Iterator[KeyChange]:
