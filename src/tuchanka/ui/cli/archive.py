@@ -104,8 +104,8 @@ def _print_details(status: ArchiveStatus) -> None:
         show(f"{name}: it will need about {size(estimate.space_bytes)}; a recovery takes about {minutes} min")
     if status.backups:
         age = status.tested and format_duration(max(time.time() - status.tested, 0))
-        tested = f"the last test restore succeeded {age} ago" if age else "no test restore has succeeded yet"
-        show(f"{name}: {tested}")
+        untested = "no test restore has succeeded yet (archive.test_restore schedules them)"
+        show(f"{name}: the last test restore succeeded {age} ago" if age else f"{name}: {untested}")
     if status.earlier:
         show(f"{name}: --aside reaches back before an upgrade, to {_time(status.earlier[0].ended + 1)}")
     for backup in status.backups[:-1]:
