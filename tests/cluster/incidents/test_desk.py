@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.cluster.incidents.pair import ALONE, DOWN, PRIMARY, STANDBY, Pair
+from tests.cluster.incidents.pair import ALONE, DOWN, PRIMARY, STANDBY, MemoryOutbox, Pair
 from tests.stacks.pacemaker.views import A, B
 from tuchanka.cluster.alarm_rules import ALARMS
 from tuchanka.cluster.alarms import Judged
@@ -33,6 +33,33 @@ def test_a_power_loss_that_heals_itself_takes_two_messages_and_pages_no_one():
     assert "no primary for about 5 s" in opened["text"]
     assert (closed["state"], closed["incident"], pair.got["pager"]) == ("closed", opened["incident"], [])
     assert tuple(opened) == MEMBERS
+
+
+def test_the_new_monitor_of_a_reinstalled_node_leaves_the_incident_its_cause():
+    pair = Pair()
+    pair.record(B, "node-lost", A)
+    pair.record(B, "writable")
+    pair.record(B, "promoted")
+    pair.play(60, None, ALONE)
+    pair.outboxes[A] = MemoryOutbox("/nonexistent", [*pair.got])
+    pair.play(60, DOWN, ALONE)
+    pair.play(60, STANDBY, PRIMARY)
+    closed = pair.got["chat"][-1]
+    assert (closed["state"], closed["causes"]) == ("closed", "node-lost")
+    assert "the primary has not changed" not in closed["text"]
+
+
+def test_a_blackout_counts_from_the_outage_and_names_no_rejoin_before_the_promotion():
+    pair = Pair()
+    pair.record(A, "node-down")
+    pair.play(200, None, None)
+    pair.record(B, "rejoined")
+    pair.record(A, "writable")
+    pair.record(A, "promoted")
+    pair.play(30, ALONE, DOWN)
+    pair.play(30, PRIMARY, STANDBY)
+    assert "resolved after 4 min" in pair.got["chat"][-1]["text"]
+    assert "rejoined" not in pair.got["chat"][-1]["text"]
 
 
 def test_a_blackout_with_a_dead_node_pages_reminds_and_stops_the_heartbeat():

@@ -227,10 +227,11 @@ class Desk:
             for node in list_lost_copies(instance, situation.news)
         )
 
-    def settle(self) -> None:
-        """Mark all known events as handled, so that they cause no further notification."""
-        for node, events in self._events.items():
-            self.settled[node] = max([self.settled.get(node, 0), *(event.number for event in events)])
+    def settle(self, *nodes: str) -> None:
+        """Mark the known events of these nodes, or of all, as handled, so that they cause no further notification."""
+        for node in nodes or self._events:
+            numbers = (event.number for event in self._events.get(node, ()))
+            self.settled[node] = max([self.settled.get(node, 0), *numbers])
 
     def advance_service(self, findings: Sequence[str], clock: Clock) -> list[Incident]:
         """Open, update or close the incident about writes and redundancy; return it if this node must notify.
@@ -253,7 +254,9 @@ class Desk:
         wait_s = LATEST_S if is_undecided else SETTLE_S
         if situation.troubled_s < (PLANNED_S if is_excused else wait_s):
             return []
-        return [self._write_message(SERVICE, "opened", report_service(situation), clock, situation.troubled_s)]
+        # No monitor counts the time of a blackout.
+        age_s = max([situation.troubled_s, *(clock.wall - outage.began for outage in situation.outages)])
+        return [self._write_message(SERVICE, "opened", report_service(situation), clock, age_s)]
 
     def advance_alarms(
         self, active: Mapping[Judged, float], ended: Collection[str], looked_at: float, clock: Clock

@@ -136,9 +136,6 @@ def report_service(now: Situation) -> Report:
     refusals, losses = _find_failed_starts(now.story), _judge_losses(now)
     lines = [*lines[: MOST_LINES - len(refusals)], *map(_format_event, refusals)]
     lines = lines or ["planned work" if now.is_planned else "no node has recorded a cause"]
-    omitted_kinds = () if now.service.has_writes else ("promoted", "rejoined")
-    actions = (event for event in now.story if event.role == "action" and event.kind not in omitted_kinds)
-    latest_actions = {(event.kind, event.machine, event.text[:24]): event for event in actions}
     state = [f"{node} does not answer" for node in absent]
     rejoins = {node: _read_rejoin(now, node) for node, news in now.news.items() if news.rejoin}
     state += (
@@ -148,7 +145,7 @@ def report_service(now: Situation) -> Report:
     )
     details = [
         *_make_section("Cause", lines),
-        *_make_section("What the cluster did", map(_format_event, sorted(latest_actions.values())[-MOST_LINES:])),
+        *_make_section("What the cluster did", map(_format_event, _list_actions(now))),
         *_make_section("Outage", (outage.describe() for outage in now.outages if outage.ended)),
         *_make_section("Acknowledged commits", (loss.describe(name) for name, loss in losses.items())),
         *_make_section("Now", () if now.service.is_whole else [*state, *now.findings]),
@@ -164,6 +161,19 @@ def report_service(now: Situation) -> Report:
     key_facts += (f"start on {event.node}" for event in refusals)
     key_facts += (f"loss of {name}" for name, loss in losses.items() if loss.verdict == "yes")
     return Report(severity, now.service.summary, details, action, now.cluster.name, "", kinds, machines, key_facts)
+
+
+def _list_actions(now: Situation) -> list[NodeEvent]:
+    """Return the cluster's latest actions. Before a promotion, a standby may only have streamed from another."""
+    promoted_at = max((event.time for event in now.story if event.kind == "promoted"), default=0.0)
+    omitted_kinds = () if now.service.has_writes else ("promoted", "rejoined")
+    latest = {
+        (event.kind, event.machine, event.text[:24]): event
+        for event in now.story
+        if event.role == "action" and event.kind not in omitted_kinds
+        if event.kind != "rejoined" or event.time > promoted_at
+    }
+    return sorted(latest.values())[-MOST_LINES:]
 
 
 def report_alarm(service: Service, judged: Judged) -> Report:

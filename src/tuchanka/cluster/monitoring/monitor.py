@@ -104,7 +104,7 @@ class Monitor:
             if self.outbox.memory.has_run:
                 incidents = self.desk.advance_service(self._findings.get(service, ()), clock)
             else:
-                self.desk.settle()
+                self.desk.settle(self.settings.node)  # the events of the others may belong to an open incident
                 if service.is_whole or any(node_news.is_ready for node_news in news.values()):
                     self._end_creation()
             self._queue_incidents(incidents, [*self._list_relayed(news)])
