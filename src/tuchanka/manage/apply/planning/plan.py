@@ -90,7 +90,8 @@ async def _complete_plan(
         ),
     )
     plan = _add_reverts(deployment, topology, plan)
-    lone_warnings = () if find_replacement(topology, earlier) else map(_warn_of_lone_pair, alone)
+    gets_standby = plan.bare or find_replacement(topology, earlier)
+    lone_warnings = () if gets_standby else map(_warn_of_lone_pair, alone)
     return replace(
         plan,
         migrations=migrations,
