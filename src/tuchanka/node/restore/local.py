@@ -126,6 +126,7 @@ class LocalRestorer(Restorer):
         await self.machine.run(["systemctl", "start", "corosync"], timeout=START_S)
         hint = "check UDP port 5405 between the nodes"
         await wait_until(has_joined, deadline_s=seconds, interval_s=0.05, what=what, hint=hint)
+        self.say("has joined Corosync, and is starting the instances")
 
     async def start_units(self) -> None:
         """Start the whole stack, which may fence any node that it does not see."""
