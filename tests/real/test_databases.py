@@ -163,6 +163,8 @@ def test_applications_work_through_the_pooler_a_failover_and_a_recovery(cluster:
             lambda: "has lost the declared database" in lab.run("status", status=None).stdout, "the finding", every=2
         )
         lab.run("archive", "restore", INSTANCE, "--yes", "--lsn", before_chat, seconds=UP_S)
+        assert admin.ask(admin.find_uri("--database=orders"), "select 1") == "1"
+        assert "authentication failed" in admin.ask(old_uri, "select 1")
         assert "has vanished" in admin.apply(first + CHAT, "--take-over", status=1)
         assert lab.sql(lab.primary, "select count(*) from pg_database where datname = 'my chat'") == "0"
         admin.file.write_text(first)

@@ -20,6 +20,8 @@ from tuchanka.cluster.deployment.power import switch_on
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.state_store.journal import RecoveryEntry, read_entry, write_entry
 from tuchanka.machines.base import make_ready
+from tuchanka.manage.databases.kept_logins import Roles, keep_logins, read_old_roles
+from tuchanka.manage.databases.passwords import read_passwords
 from tuchanka.manage.moves import record
 from tuchanka.manage.moves.engine import end_revived
 from tuchanka.manage.moves.guards import must_not_undo_hand_over
@@ -34,6 +36,7 @@ from tuchanka.node.archive.restore import Recovered
 from tuchanka.node.archive.target import LATEST, RecoveryPoint, Target
 from tuchanka.node.postgres.data_files import handle
 from tuchanka.node.postgres.psql import psql
+from tuchanka.stacks.common.own_objects import list_own_roles
 from tuchanka.topology.instance import Instance
 from tuchanka.topology.types import Cluster
 
@@ -179,6 +182,8 @@ class _Recovering:
             for copy in plan.copies
         ]
         self.results: dict[str, Recovered] = {}
+        self.old_roles: dict[str, Roles] = {}
+        self.passwords = {refiller.instance.name: read_passwords(refiller.instance) for refiller in self.refillers}
         earlier = read_entry(deployment.path, RecoveryEntry(cluster.name)).report
         self.was_left_stopped = bool(earlier and earlier.has_control)
         self.has_stopped = False
@@ -210,6 +215,9 @@ class _Recovering:
             with self.progress.step("push", refiller.instance.name) as note:
                 if failure := await archive_current_wal(self.deployment, refiller.instance, note):
                     refiller.warnings.append(f"{failure}, so its commits can't be recovered any more")
+            if primary := refiller.planned.primary:
+                machine = self.deployment.machine(primary)
+                self.old_roles[refiller.instance.name] = await read_old_roles(machine, refiller.instance)
         self.has_stopped = True
         await self.swap.stop(self.progress)
 
@@ -222,7 +230,11 @@ class _Recovering:
             await record_data_choice(self.deployment.machine(copy.refill.node), refiller.instance.name)
         await self.swap.promote(self.progress)
         for refiller in self.refillers:
-            await psql(self.deployment.machine(refiller.planned.refill.node), refiller.instance.port, FIRST_COMMIT)
+            instance, primary = refiller.instance, self.deployment.machine(refiller.planned.refill.node)
+            await psql(primary, instance.port, FIRST_COMMIT)
+            old, passwords = self.old_roles.get(instance.name, {}), self.passwords[instance.name]
+            own_roles = list_own_roles(self.plan.cluster)
+            refiller.warnings += await keep_logins(primary, instance, old, passwords, own_roles)
 
     async def rebuild(self, report: Callable[[dict[str, Recovered]], object]) -> None:
         """Delete the old data, rebuild the standbys, and pass each instance's result to ``report``."""

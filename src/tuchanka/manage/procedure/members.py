@@ -69,7 +69,8 @@ async def _verify_replica(deployment: Deployment, cluster: Cluster, name: str) -
             server, is_following = await observe_server(machine, copy), report.state == "following"
             if not (is_following and (server.streams or settings.delay_s)):
                 why = "it does not stream" if is_following else report.reason
-                wrong.append(f"{copy.name} on {name} does not follow ({why}): run 'tuchanka restore {name}'")
+                verb = "the command is" if report.state == "waiting" else "run"  # the reason may name an option
+                wrong.append(f"{copy.name} on {name} does not follow ({why}): {verb} 'tuchanka restore {name}'")
             elif is_outdated(server, await read_control_file(machine, copy), settings.limits):
                 wrong.append(f"{copy.name} on {name} has not restarted with its settings: run 'tuchanka replicas'")
         lines[:] = wrong
