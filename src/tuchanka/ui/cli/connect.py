@@ -149,7 +149,7 @@ def _choose_read_endpoint(access: ClientAccess, replica: str | None) -> tuple[En
 def _advise_on_login(instance: DeployedInstance, role: str) -> str:
     """Return a line that says why the printed settings can't log in as they are; empty if nothing is known."""
     if file := find_missing_file(instance, role):
-        return f"these settings have no password, because you can't read {file}\n"
+        return f"these settings have no password, because {file} is missing or unreadable\n"
     return "" if role else "these settings have no role: name your application's role with --user\n"
 
 
