@@ -155,7 +155,7 @@ def test_a_table_that_is_emptied_after_the_cut_does_not_count_as_a_difference(la
     ("made", "removed", "words"),
     [
         ("select lo_create(5);", "select lo_unlink(5);", "large objects"),
-        ("insert into cache values (1);", "truncate cache;", "rows in public.cache"),
+        ("insert into cache values (1);", "delete from cache;", "rows in public.cache"),
     ],
 )
 def test_what_would_be_lost_with_the_cut_keeps_the_source_serving(

@@ -17,7 +17,7 @@ from tuchanka.manage.moves.guards import list_own_databases, rival
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.rehearsal import rehearse_schemas
 from tuchanka.manage.moves.side import Side, databases_of, side_of
-from tuchanka.manage.moves.statements import NAME, OURS, TABLES_OF_USERS
+from tuchanka.manage.moves.statements import HAS_UNLOGGED_ROWS, NAME, OURS, TABLES_OF_USERS
 from tuchanka.topology.remarks import counted
 
 # --- What a plan has to know of both servers
@@ -54,8 +54,7 @@ select json_build_object(
      'delete', 'truncate']) privilege where not has_table_privilege(relowner, oid, privilege))),
  'enum_hashes', (select coalesce(json_agg(distinct partrelid::regclass::text), '[]') from pg_partitioned_table
    where partstrat = 'h' and exists (select from pg_opclass where oid = any (partclass) and opcname = 'enum_ops')),
- 'unlogged', (select coalesce(json_agg(oid::regclass::text), '[]') from own
-   where relkind = 'r' and relpersistence = 'u' and pg_relation_size(oid) > 0),
+ 'unlogged', (select coalesce(json_agg(oid::regclass::text), '[]') from own where {HAS_UNLOGGED_ROWS}),
  'tablespaces', (select coalesce(json_agg(distinct spcname), '[]') from pg_tablespace t
    where t.oid in (select reltablespace from own union select dattablespace from pg_database
     where datname = current_database())),
@@ -308,7 +307,8 @@ def _database(name: str, facts: Mapping[str, Any], source: Facts, target: Facts)
         yield Point("no", name, f"has {facts['large_objects']} large objects, which aren't replicated", hint)
     if facts["unlogged"]:
         what = f"has unlogged tables with rows, which aren't replicated: {_some(facts['unlogged'])}"
-        yield Point("no", name, what, "run 'alter table … set logged', or truncate the tables")
+        link = ", or upgrade with --method link" * (UPGRADE in target.name)
+        yield Point("no", name, what, f"run 'alter table … set logged', or empty the tables{link}")
     if facts["subscriptions"]:
         yield Point("no", name, "subscribes to another server", "drop its subscriptions")
     if facts["login"]:

@@ -120,11 +120,14 @@ select format('select format(''select setval(%%L, %%s, %%L);'', %L, last_value, 
 """
 """Gives the statements that set every sequence as it is here."""
 
-LEFT_BEHIND = """
+HAS_UNLOGGED_ROWS = """case when relkind = 'r' and relpersistence = 'u' and pg_relation_size(oid) > 0
+ then query_to_xml(format('select 1 as a from only %s limit 1', oid::regclass), false, true, '')::text <> '' end"""
+"""A condition on a row of pg_class. A table with only dead rows, such as an application's locks, loses nothing."""
+
+LEFT_BEHIND = f"""
 select 'large objects' from pg_largeobject_metadata union
  select 'prepared transactions' from pg_prepared_xacts where database = current_database() union
- select 'rows in ' || oid::regclass from pg_class
-  where relkind = 'r' and relpersistence = 'u' and pg_relation_size(oid) > 0;
+ select 'rows in ' || oid::regclass from pg_class where {HAS_UNLOGGED_ROWS};
 """
 """Names what isn't replicated, and would be lost with a cut."""
 
