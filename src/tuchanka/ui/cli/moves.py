@@ -16,6 +16,7 @@ from tuchanka.base.sizes import size
 from tuchanka.base.waiting import truth, wait_until
 from tuchanka.cluster.deployment.folder import LabBusy, StateFolder
 from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.rejoin import pause_rejoin
 from tuchanka.manage.moves import engine, record
 from tuchanka.manage.moves.engine import Handed
 from tuchanka.manage.moves.hand_over import Difference
@@ -156,6 +157,8 @@ def _hand(context: typer.Context, what: str, budget: float, *, back: bool, yes: 
     """Cut a move over to its target, or ``back`` to its source, within ``budget`` seconds, and print the result."""
     call = call_of(context, yes=yes)
     with lock_deployment(call) as deployment:
+        # Unlike the long copy, a cutover is planned work that may restart the servers.
+        run(pause_rejoin(deployment, command="move back" if back else "move cut"))
         done = run_with_consent(
             call, partial(moving.cut_over, deployment, what, budget, back=back, take_vip=take_vip)
         )
@@ -176,6 +179,9 @@ def _tell(context: typer.Context, move: Move, handed: Handed) -> None:
         if len(move.kept) > SHOWN:
             show(f"  {move.serving}: {len(move.kept) - SHOWN} more; pass --json to list all")
         show_comparison(handed.rows, handed.differences)
+        if move.upgrades:
+            version = move.serving.partition("@")[2]
+            show(f"  also set this for {move.name} in your topology file: postgresql = {version}")
     if handed.differences:
         raise typer.Exit(1)
 
