@@ -40,7 +40,7 @@ def state_view(
         heading = Text(f"{state.name}: ", "bold").append("state unknown", "bold yellow")
         summary = votes if quorum.quorate else "quorum unknown"
     if age_s is not None:
-        heading.append(f", as checked {age_s:.0f} s ago\n{RECALLED}", "not bold yellow")
+        heading.append(f"; the oldest check is {age_s:.0f} s old\n{RECALLED}", "not bold yellow")
     return Group(
         heading,
         *(Text(f"  - {problem}", "red") for problem in _omit_quoted(problems)),
