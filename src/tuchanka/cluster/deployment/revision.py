@@ -11,7 +11,7 @@ from tuchanka.base.errors import DeploymentError
 from tuchanka.base.files import printable
 from tuchanka.cluster.state_store.record import TextRecord, make_damage_error
 
-REVISION = 83
+REVISION = 84
 """Revision 1 is every version that recorded none."""
 STAMP = TextRecord("revision")
 """Names the newest version that has changed any machine, or has migrated the state folder."""
