@@ -14,7 +14,7 @@ from tuchanka.trials.campaign.evidence import ask_primary
 PROGRAM = Path(__file__).parents[1] / "tests/real/impatient.py"
 DATABASE, OWNER, PASSWORD = "orders", "client", "client"
 CANCEL_S = 1
-CREATE = f"set role {OWNER}; create table impatient (id bigint primary key);"
+CREATE = f"set role {OWNER}; create table public.impatient (id bigint primary key);"
 
 
 @dataclass
@@ -40,7 +40,7 @@ class StockClients:
     async def count_lost(self) -> int:
         """Count the commits that have succeeded, also with a warning, and that the primary lacks."""
         succeeded = {*self.list_ids("committed", "warned")}
-        return len(succeeded.difference((await self.query("table impatient;")).split()))
+        return len(succeeded.difference((await self.query("table public.impatient;")).split()))
 
 
 @asynccontextmanager
