@@ -63,6 +63,8 @@ async def keep_logins(
     primary: Runner, instance: Instance, old: Roles, passwords: Mapping[str, str], own_roles: Collection[str]
 ) -> list[str]:
     """Carry the ``old`` roles' logins over to the recovered primary; return a warning about those that went back."""
+    if not (old or passwords):
+        return []
     roles = (await read_catalog(primary, instance)).roles.items()
     recovered = {name: role for name, role in roles if name not in own_roles and not name.startswith(OWN_PREFIX)}
     statements, reverted = decide_logins(old, recovered, passwords)
